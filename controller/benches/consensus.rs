@@ -1,5 +1,5 @@
-//! How fast writes are agreed on and read back: three controllers over loopback TCP, each with its log on the same
-//! disk and every acknowledged write synced to it. Prints one line for each figure.
+//! Benchmarks Raft writes and reads with three controllers over loopback TCP. Their logs share one disk, and every
+//! acknowledged write is synced to it. Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench consensus`
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
@@ -95,7 +95,7 @@ async fn read(what: &str, controller: &Controller, readers: usize) {
     .await;
 }
 
-/// Runs `count` loops side by side and prints the rate and the latencies.
+/// Runs `count` concurrent loops of `work`, and prints the rate and the latencies.
 async fn measure<F: Future<Output = bool>>(
     what: &str,
     unit: &str,
@@ -127,7 +127,7 @@ async fn measure<F: Future<Output = bool>>(
     );
 }
 
-/// How long writes through a follower stop when the leader goes.
+/// Measures how long writes through a follower pause when the leader stops.
 async fn failovers() -> anyhow::Result<()> {
     let mut pauses = Vec::new();
     for round in 0..FAILOVERS {

@@ -1,4 +1,5 @@
-//! What metrics cost: two weeks of them for 100 services, as the leader has every controller keep them. Prints one line for each figure.
+//! Benchmarks the metric store with two weeks of data for 100 services, written as the leader sends it to each
+//! controller. Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench metrics`
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
@@ -12,7 +13,7 @@ use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1::{MetricPoint, StoreMetricsRequest};
 use tokio::time::Instant;
 
-/// CPU and memory of each service.
+/// The number of time series: CPU and memory for each of 100 services.
 const SERIES: usize = 200;
 const DAYS: u32 = 14;
 const BEGIN: u32 = 29_000_000;
@@ -62,7 +63,7 @@ fn metric(number: usize) -> Metric {
     Metric::new("AWS/ECS", name, [("ClusterName", "default"), ("ServiceName", service.as_str())])
 }
 
-/// Ten tasks that follow the day, none like the other.
+/// Returns a data point that aggregates ten tasks, whose load follows a daily cycle with random noise.
 fn point(number: usize, minute: u32, noise: &mut u64) -> MetricPoint {
     let hour = f64::from(minute % 1_440) / 1_440.0 * std::f64::consts::TAU;
     let mut figure = || {

@@ -1,5 +1,5 @@
-//! What a call pays for being JSON: its request read into a message, its answer written from one. Prints one line for each
-//! figure.
+//! Benchmarks the cost of the JSON protocol: converting a request from JSON to protobuf, and a response back to JSON.
+//! Prints one line per measurement.
 //!
 //! `cargo bench -p berth-controller --bench transcode`
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
@@ -12,7 +12,7 @@ use berth_controller::protocol::schema::Schema;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-/// How long each figure is measured.
+/// The duration of each measurement.
 const RUN: Duration = Duration::from_secs(2);
 
 fn main() {
@@ -42,7 +42,7 @@ fn arn(number: usize) -> String {
     format!("arn:aws:ecs:us-east-1:000000000000:task/default/{number:032x}")
 }
 
-/// A task as a service has it: one container, one port, the members that ECS sends of each.
+/// Returns a typical service task with one container and one port, and the fields that ECS returns for each.
 fn task(number: usize) -> Value {
     json!({
         "taskArn": arn(number),

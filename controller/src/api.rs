@@ -1,16 +1,16 @@
-//! The middleware of the API, and what the handlers of all services share.
+//! The API's middleware, and the code that the handlers of all services share.
 //!
 //! ```text
-//! request ► edge (id, count) ► load (bound) ► authenticate ► usage (bound a key) ► region ► authorise ► trace ► lengths ► handler
+//! request ► edge (id, metrics) ► load (limit) ► authenticate ► usage (limit per key) ► region ► authorise ► trace ► lengths ► handler
 //!   handler: linearized view ► validate ► propose ► view at that revision ► render
 //! ```
 //!
-//! Handlers decide nothing: what a request means is in the model's `validate`, what an answer looks like in `render`. They
-//! know their caller from the [`auth::Principal`] in the request's extensions and nothing of the transport, so that the
-//! AWS JSON endpoint calls the same [`Routes`] in-process.
+//! Handlers make no decisions: the model's `validate` interprets a request, and `render` builds the response. Handlers
+//! get their caller from the [`auth::Principal`] in the request's extensions and are independent of the transport, so
+//! the AWS JSON endpoint calls the same [`Routes`] in-process.
 //!
-//! **Architecture invariant:** nothing here knows the reconcilers, the sessions or Raft. What the API needs of them is
-//! the traits below.
+//! **Architecture invariant:** this module does not depend on the reconcilers, the sessions or Raft. It reaches them
+//! only through the traits in [`dependencies`].
 
 use std::sync::Arc;
 
@@ -65,69 +65,68 @@ use usage::Usage;
 use crate::region::Regions;
 use crate::store::logs::LogArchive;
 
-/// What the API is made of.
+/// The dependencies and settings of the [`Api`].
 pub struct Parts {
-    /// Where state is read and commands go.
+    /// Reads the replicated state and proposes commands.
     pub consensus: Arc<dyn Consensus>,
-    /// Who the controllers are.
+    /// The controllers that are members of the Raft cluster.
     pub membership: Arc<dyn Membership>,
-    /// What the reconcilers do.
+    /// The status of the reconcilers.
     pub reconcilers: Arc<dyn Reconcilers>,
-    /// Where containers' output comes from.
+    /// Streams container output from agents.
     pub logs: Arc<dyn LogSource>,
-    /// The way into containers.
+    /// Opens exec, copy and port forwarding streams to containers.
     pub conduits: Arc<dyn ConduitSource>,
-    /// What containers use.
+    /// Reads the resource usage of containers from agents.
     pub usage: Arc<dyn UsageSource>,
-    /// How targets of load balancers are.
+    /// The health of load balancer targets, as the proxies report it.
     pub proxies: Arc<dyn ProxySource>,
-    /// What was measured.
+    /// The stored CloudWatch metrics.
     pub metrics: Arc<dyn MetricSource>,
-    /// Where logs are kept.
+    /// The store of log events.
     pub archive: Arc<dyn LogArchive>,
-    /// The audit trail.
     pub audit: audit::Trail,
-    /// The wall clock without its jumps. Credentials go by [`Clock::host`].
+    /// The wall clock, with jumps filtered out. Credentials are checked against [`Clock::host`] instead.
     pub clock: Clock,
-    /// Where ids come from.
+    /// The source of randomness for generated ids.
     pub entropy: Entropy,
-    /// What operators set about planning, for those who ask what would be planned.
+    /// The operator's scheduling policy, for requests that ask what the planner would do.
     pub policy: Policy,
-    /// Calls a second that each access key may make.
+    /// The number of calls per second that each access key may make.
     pub calls_per_key: u32,
-    /// The size of the state from which requests that add to it are rejected.
+    /// The size of the state, in MiB, at which requests that add to it start to be rejected.
     pub state_budget_mib: u64,
     /// The age at which a host's key is renewed.
     pub host_key_renewal: std::time::Duration,
-    /// Regions that calls may be in.
+    /// The regions that requests may address.
     pub regions: Regions,
-    /// The addresses that tasks have.
+    /// The configuration of task IP addresses.
     pub addressing: Addressing,
-    /// The client for outside servers.
+    /// The HTTP client for external servers.
     pub web: crate::web::Client,
-    /// How email is sent.
+    /// The SMTP settings for sending email.
     pub smtp: crate::mail::Config,
-    /// The domain in which load balancers have their names.
+    /// The DNS domain of load balancer names.
     pub traffic_domain: String,
-    /// Addresses that new load balancers get.
+    /// The pool of virtual IPs for new load balancers.
     pub pool: berth_model::elbv2::address::Pool,
-    /// Whether there is an ACME server for them.
+    /// Whether an ACME server is configured for issuing certificates.
     pub issues_certificates: bool,
-    /// Where others find what is served to AWS clients and browsers.
+    /// The advertised address of the endpoint for AWS clients and browsers.
     pub aws_address: String,
-    /// Whether they are to speak TLS there.
+    /// Whether clients must use TLS at `aws_address`.
     pub aws_tls: bool,
-    /// The content of images and objects.
+    /// The blob store for the content of images and S3 objects.
     pub blobs: crate::store::blobs::Blobs,
     /// The host in the `repositoryUri` of the built-in registry.
     pub registry_host: String,
-    /// The outside registry for which GetAuthorizationToken returns credentials instead.
+    /// The external registry for which GetAuthorizationToken returns credentials, instead of the built-in registry.
     pub registry: Option<dependencies::Registry>,
-    /// Ends what goes on after a call.
+    /// The shutdown scope of background work that outlives a call.
     pub shutdown: Shutdown,
 }
 
-/// The API, ready to be served.
+/// The controller's API: its handlers and the state of its middleware.
 pub struct Api {
     handlers: Handlers,
     authenticator: Arc<Authenticator>,
@@ -139,10 +138,9 @@ pub struct Api {
     health: HealthReporter,
 }
 
-/// Why the API cannot be served.
+/// An error in setting up the API.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The identity file holds no usable sealing key.
     #[error("cannot use the sealing key of the identity file")]
     SealingKey(#[from] NotASealingKey),
 }
@@ -150,7 +148,8 @@ pub enum Error {
 // === impl Api ===
 
 impl Api {
-    /// Puts the API together. Callers are known by the keys in the state, whose secrets the identity unseals.
+    /// Assembles the API. Callers are authenticated with the access keys in the state, whose secrets `identity`
+    /// unseals.
     pub fn new(parts: Parts, identity: &ClusterIdentity, registry: &mut Registry) -> Result<Self, Error> {
         let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.clone())?;
         let authenticator = Arc::new(authenticator);
@@ -174,32 +173,32 @@ impl Api {
         })
     }
 
-    /// Says of the standard health service whether this controller should be asked. It is serving until told otherwise.
+    /// Returns the reporter that sets this controller's status in the standard gRPC health service. The initial status
+    /// is serving.
     pub fn health(&self) -> &HealthReporter {
         &self.health
     }
 
-    /// How much each key is used.
+    /// Returns the per-key usage counters and rate limits.
     pub(crate) fn usage(&self) -> Usage {
         self.usage.clone()
     }
 
-    /// The audit trail.
     pub(crate) fn audit(&self) -> audit::Trail {
         self.handlers.shared().parts.audit.clone()
     }
 
-    /// Which regions calls may be in.
+    /// Returns the regions that requests may address.
     pub(crate) fn regions(&self) -> Regions {
         self.regions.clone()
     }
 
-    /// Who knows callers by their keys.
+    /// Returns the authenticator, which identifies callers by their access keys.
     pub(crate) fn authenticator(&self) -> Arc<Authenticator> {
         Arc::clone(&self.authenticator)
     }
 
-    /// What decides about requests, by the declarations in `operations`.
+    /// Returns an authorizer that checks requests against the declarations in `operations`.
     pub(crate) fn authorizer(&self, operations: &'static Operations) -> Authorizer {
         let parts = &self.handlers.shared().parts;
         Authorizer {
@@ -210,17 +209,17 @@ impl Api {
         }
     }
 
-    /// The way into containers, and to sessions at other controllers.
+    /// Returns the source of exec streams to containers, including through agent sessions at other controllers.
     pub(crate) fn conduits(&self) -> Arc<dyn ConduitSource> {
         Arc::clone(&self.handlers.shared().parts.conduits)
     }
 
-    /// The value on which every service implements its handlers.
+    /// Returns the value on which every service implements its handlers.
     pub(crate) fn handlers(&self) -> &Handlers {
         &self.handlers
     }
 
-    /// The sessions whose data channel is here.
+    /// Returns the Session Manager sessions whose data channel is at this controller.
     pub(crate) fn sessions(&self) -> auth::grant::Sessions {
         self.handlers.shared().sessions.clone()
     }

@@ -1,7 +1,7 @@
-//! Backups: the state of the cluster as a file, when somebody asks and at set times.
+//! Writes the replicated state to a backup file, on demand and on a schedule.
 //!
-//! One has everything that consensus agreed on, and on request the images and S3 objects. It has neither the logs of
-//! containers nor the keys: `controller.json` belongs beside it.
+//! A backup contains the whole replicated state, and optionally the images and S3 objects. It contains neither
+//! container logs nor keys, so `controller.json` must be backed up with it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,38 +30,38 @@ mod images;
 
 pub(crate) use images::restore_blobs;
 
-/// Where backups are written, how often, and how many are kept.
+/// The settings of periodic backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// A directory of their own.
+    /// A directory that is used only for backups.
     pub dir: PathBuf,
-    /// From one to the next.
+    /// The interval between backups.
     pub every: Duration,
-    /// Older ones go.
+    /// The number of backups to retain. Older ones are deleted.
     pub kept: usize,
-    /// Whether they include images and S3 objects.
+    /// Whether backups include images and S3 objects.
     pub images: bool,
 }
 
-/// A backup that is yet to be written.
+/// The contents of a backup, as a stream that has not been written yet.
 pub(crate) struct Backup {
     pub(crate) content: ByteStream,
-    /// The size of the images and S3 objects in it.
+    /// The total size of the images and S3 objects in the backup.
     blob_bytes: u64,
 }
 
 const EXTENSION: &str = "berth-backup";
 
-/// The backup that is being written. The next one overwrites what a crash has left.
+/// The file name of the backup that is being written. If a crash leaves it behind, the next backup overwrites it.
 const DRAFT: &str = "unfinished.tmp";
 
-/// How soon one is tried again that could not be written.
+/// The delay before a failed backup is retried.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// A long backup is synced in steps, because it may share a disk with the Raft log.
+/// A large backup is synced every this many bytes, because it may share a disk with the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
 
-/// A backup of this state, with the blobs that it references if there is a store to read them from.
+/// Creates a backup of `view`. If `images` is set, the backup includes the blobs that the state references.
 pub(crate) async fn take(
     view: View,
     generation: u64,
@@ -84,7 +84,7 @@ pub(crate) async fn take(
     })
 }
 
-/// The header and the state.
+/// Encodes the backup's header and the state.
 fn encode(
     state: &Installation,
     generation: u64,
@@ -124,7 +124,8 @@ fn encode(
     bytes
 }
 
-/// Writes backups for as long as it is not dropped. The newest one that is there says when the next is due.
+/// Writes periodic backups until the future is dropped. The newest file in the directory determines when the next
+/// backup is due.
 pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) {
     loop {
         let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
@@ -154,11 +155,11 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) 
     }
 }
 
-/// How long until the next one.
+/// Returns the time until the next backup is due.
 fn due(schedule: &Schedule, now: Timestamp) -> Duration {
     let newest = backups(&schedule.dir).unwrap_or_default().pop();
     let taken_ms = newest.and_then(|newest| newest.file_stem()?.to_str()?.parse::<i64>().ok());
-    // One from the future is of a clock that was wrong.
+    // Ignore a backup dated in the future: the clock was wrong when it was taken.
     let taken_ms = taken_ms.filter(|taken| *taken <= now.unix_ms());
     taken_ms.map_or(Duration::ZERO, |taken| {
         let age = u64::try_from(now.unix_ms() - taken).unwrap_or(0);
@@ -166,7 +167,7 @@ fn due(schedule: &Schedule, now: Timestamp) -> Duration {
     })
 }
 
-/// Writes one, whole or not at all, and lets the oldest go.
+/// Writes a backup atomically, and deletes the oldest backups beyond the retention count.
 async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result<PathBuf> {
     tokio::fs::create_dir_all(&schedule.dir).await?;
     let (path, draft) =
@@ -187,13 +188,14 @@ async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result
     tokio::task::spawn_blocking(finish).await.map_err(io::Error::other)?
 }
 
-/// Images leave as much of the file system free as the blob store does, because it may be that of the data directory.
+/// Writes a backup to `path`. It fails if its images would use the free space that the blob store reserves, because the
+/// data directory may be on the same file system.
 async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::Result<()> {
     let mut file = tokio::fs::File::create(path).await?;
     let (mut written, mut synced) = (0, None);
     while let Some(chunk) = content.next().await {
         if synced.is_none_or(|synced| written - synced >= SYNC_BYTES) {
-            // Only a flush reports the error of the last write.
+            // Flush first, because tokio reports an error of the last write only on a flush.
             file.flush().await?;
             file.sync_data().await?;
             synced = Some(written);
@@ -210,7 +212,7 @@ async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::R
     file.sync_all().await
 }
 
-/// Those that are there, oldest first.
+/// Lists the backup files in `dir`, oldest first.
 fn backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let paths: io::Result<Vec<PathBuf>> = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect();
     let mut paths = paths?;

@@ -1,10 +1,10 @@
-//! One budget for the disk of a controller: consensus has a reserve that nothing else can take.
+//! Divides a controller's disk space among its users. Raft has a reserve that nothing else may use.
 //!
-//! The archive of logs lives in what is left, as much as there is at the moment, and gives way before the reserve is
-//! touched: its oldest events go, then new ones are refused.
+//! The log archive may use the remaining free space, and shrinks before the reserve is touched: first its oldest events
+//! are deleted, then new events are rejected.
 //!
-//! The audit trail has a share of the rest. Logs also leave some room above the reserve, into which the trail grows, so
-//! logs give way to it and never the reverse.
+//! The audit trail has a fixed share of the disk. Container logs leave some headroom above the reserve for the trail to
+//! grow into, so logs yield space to the trail and never the reverse.
 //!
 //! Blobs cannot be dropped, so they stop growing first: an upload is rejected while logs and the trail still have room.
 
@@ -14,38 +14,41 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How much there is of a disk.
+/// The total and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Space {
     pub(crate) total: u64,
     pub(crate) free: u64,
 }
 
-/// The reserve is a tenth of the disk within these bounds, and never more than half.
+/// Raft's reserve is a tenth of the disk, clamped to `LEAST_RESERVE` and `MOST_RESERVE`, and never more than half of
+/// the disk.
 const RESERVE_PART: u64 = 10;
 const LEAST_RESERVE: u64 = 512 << 20;
 const MOST_RESERVE: u64 = 4 << 30;
 
-/// The log of consensus may have this part between two snapshots. With what sled keeps beside it, and snapshots, that stays
+/// The Raft log may use 1/16 of the disk between two snapshots. With sled's overhead and the snapshots, that stays
 /// within the reserve.
 const LOG_PART: u64 = 16;
 
-/// The audit trail may have this part of the disk.
+/// The audit trail may use a tenth of the disk.
 const AUDIT_PART: u64 = 10;
-/// Logs leave this part of the reserve free in addition: more than the trail writes until they next give way.
+/// Container logs leave an extra 1/8 of the reserve free. That is more than the audit trail writes before logs are next
+/// trimmed.
 const HEADROOM_PART: u64 = 8;
 
-/// Blobs leave this part of the reserve free in addition to what logs leave, so that logs always have some room.
+/// Blobs leave half of the reserve free on top of the space that container logs leave free, so that logs always have
+/// some room.
 const LOG_ROOM_PART: u64 = 2;
 
-/// What has to be free beside what is written: sled takes half a mebibyte at a time.
+/// The free space needed in addition to a write's own size, because sled allocates half a MiB at a time.
 const MARGIN: u64 = 2 << 20;
 
 const POLL: Duration = Duration::from_millis(100);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Returns when there is room for so many bytes. Consensus ends for good when a write fails, so it waits for one that would;
-/// the other controllers go on meanwhile. Blocks the thread.
+/// Blocks the thread until the disk has room for `bytes`. A failed write would stop Raft on this controller
+/// permanently, so it waits instead. The other controllers continue meanwhile.
 pub(crate) fn wait_for_room(path: &Path, bytes: u64) {
     let mut told: Option<Instant> = None;
     while let Some(space) = Space::of(path).ok().filter(|space| space.free < bytes + MARGIN) {
@@ -61,49 +64,51 @@ pub(crate) fn wait_for_room(path: &Path, bytes: u64) {
 // === impl Space ===
 
 impl Space {
-    /// The disk that `path` is on.
+    /// Measures the file system that contains `path`.
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(path)?;
         Ok(Self { total: found.f_blocks * found.f_frsize, free: found.f_bavail * found.f_frsize })
     }
 
-    /// What is kept free for consensus.
+    /// Returns the number of bytes that are reserved for Raft.
     pub(crate) fn reserve(self) -> u64 {
         (self.total / RESERVE_PART).clamp(LEAST_RESERVE, MOST_RESERVE).min(self.total / 2)
     }
 
-    /// The most that the audit trail may have.
+    /// Returns the maximum size of the audit trail.
     pub(crate) fn audit_share(self) -> u64 {
         self.total / AUDIT_PART
     }
 
-    /// What logs leave free for the audit trail, above the reserve.
+    /// Returns the space above the reserve that container logs leave free for the audit trail.
     pub(crate) fn audit_headroom(self) -> u64 {
         self.reserve() / HEADROOM_PART
     }
 
-    /// Whether blobs may grow by so many bytes.
+    /// Returns whether the blob store may grow by `bytes`.
     pub(crate) fn has_room_for_blobs(self, bytes: u64) -> bool {
         let floor = self.reserve() + self.audit_headroom() + self.reserve() / LOG_ROOM_PART;
         self.free >= floor.saturating_add(bytes)
     }
 
-    /// What something may have that has `used` now and may have `most` at most.
+    /// Returns the size to which a store that currently takes `used` bytes may grow without touching the reserve,
+    /// capped at `most`.
     pub(crate) fn allowance(self, used: u64, most: u64) -> u64 {
         (used + self.free).saturating_sub(self.reserve()).min(most)
     }
 
-    /// Whether a proposal would get into the log without waiting, beside those that are already on their way.
+    /// Returns whether a proposal of `bytes` can be written to the Raft log without waiting, with a margin for
+    /// proposals in flight.
     pub(crate) fn has_room_for_proposal(self, bytes: u64) -> bool {
         self.free >= bytes + 2 * MARGIN
     }
 
-    /// Whether only the reserve is left.
+    /// Returns whether the free space has fallen below Raft's reserve.
     pub(crate) fn is_used_up(self) -> bool {
         self.free < self.reserve()
     }
 
-    /// How many bytes of log there may be between two snapshots, where `most` are asked for.
+    /// Returns how large the Raft log may grow between two snapshots: the configured `most`, or less on a small disk.
     pub(crate) fn log_bytes(self, most: u64) -> u64 {
         most.min((self.total / LOG_PART).max(1 << 20))
     }

@@ -1,6 +1,6 @@
 //! The controller as a client of its own API, for stacks and for the targets of events and schedules.
 //!
-//! These calls are validated, authorised and audited like any other, as the principal that the caller names.
+//! These calls are validated, authorised and audited like any other, as the principal of the given [`Caller`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +20,19 @@ use crate::api::handlers::{Handlers, Shared};
 use crate::api::transport::Transport;
 use crate::region::Chosen;
 
-/// Longer than a write may wait for a leader.
+/// The timeout of a call. It is longer than the time that a write may wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a caller stays valid. It ends sooner with its key or role.
+/// How long a stored caller or an assumed role stays valid. Revoking its key or deleting its role ends it sooner.
 const SESSION: Duration = Duration::from_secs(24 * 3600);
 
-/// See the module.
+/// An in-process client of the controller's own API.
 #[derive(Clone)]
 pub(crate) struct Client {
     transport: Arc<dyn Transport>,
     shared: Arc<Shared>,
 }
 
-/// Who makes a call, and in which region.
+/// The principal and the region of an in-process call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     principal: Principal,
@@ -42,14 +42,15 @@ pub(crate) struct Caller {
 // === impl Caller ===
 
 impl Caller {
-    /// `region` is `None` for the deployment's own.
+    /// Creates a caller. A `region` of `None` is the installation's home region.
     pub(crate) fn new(principal: Principal, region: Option<&Region>) -> Self {
         // These calls never leave the process, which satisfies policies that require TLS.
         let origin = Origin { is_secure: true, ..principal.origin };
         Self { principal: Principal { origin, ..principal }, region: region.cloned() }
     }
 
-    /// A form for the state, from which [`Client::resume`] gives the same rights on any controller. It is no credential.
+    /// Serialises the caller for storage in the state. [`Client::resume`] restores it with the same rights on any
+    /// controller. The result cannot be used as a credential.
     pub(crate) fn stored(&self, now: Timestamp) -> String {
         let claims = self.principal.claims_until(now);
         let claims = Claims { until_unix_ms: now.plus(SESSION).unix_ms(), ..claims };
@@ -60,21 +61,22 @@ impl Caller {
 // === impl Client ===
 
 impl Client {
-    /// The client of a controller. Handlers find it with [`Self::of`] while a clone of it exists.
+    /// Creates the controller's client. Handlers can get it with [`Self::of`] for as long as a clone of it exists.
     pub(crate) fn new(transport: Arc<dyn Transport>, handlers: &Handlers) -> Self {
         let shared = Arc::clone(handlers.shared());
-        // Weak, because the transport has the routes, and those have the handlers.
+        // A weak reference avoids a cycle: the transport owns the routes, which own the handlers.
         shared.transport.get_or_init(|| Arc::downgrade(&transport));
         Self { transport, shared }
     }
 
-    /// `None` while the controller shuts down.
+    /// Returns the client for these handlers, or `None` while the controller shuts down.
     pub(crate) fn of(handlers: &Handlers) -> Option<Self> {
         let shared = Arc::clone(handlers.shared());
         Some(Self { transport: shared.transport.get()?.upgrade()?, shared })
     }
 
-    /// A session of a role for a service such as `events.amazonaws.com`. It has only what the role's policies allow.
+    /// Assumes a role as a service such as `events.amazonaws.com`. The session has only the rights that the role's
+    /// policies grant.
     pub(crate) fn assume(
         &self,
         role_arn: &str,
@@ -100,20 +102,23 @@ impl Client {
         self.holder(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
     }
 
-    /// A service with an administrator's rights, for a call that was authorised when it was stored.
+    /// Returns a caller that acts as `service` with administrator rights, for a call that was already authorised when
+    /// it was stored.
     #[expect(clippy::unused_self, reason = "only a client makes callers without a principal")]
     pub(crate) fn service(&self, service: &str, region: Option<&Region>) -> Caller {
         Caller::new(Principal::of_key(service, Role::Admin), region)
     }
 
-    /// The caller of [`Caller::stored`], unless its key, role or task is gone.
+    /// Restores a caller from the output of [`Caller::stored`]. Fails if it has expired, or if its key, role or task no
+    /// longer exists.
     pub(crate) fn resume(&self, stored: &str, region: Option<&Region>) -> Result<Caller, Failure> {
         let claims = serde_json::from_str(stored)
             .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
         self.holder(claims, region)
     }
 
-    /// Calls an operation of a service that is named as botocore names it. See [`berth_stack::Api::call`] for the JSON.
+    /// Calls an operation. `service` is the service's name in botocore. See [`berth_stack::Api::call`] for the JSON
+    /// format.
     pub(crate) async fn call(
         &self,
         caller: &Caller,
@@ -132,7 +137,7 @@ impl Client {
         })
     }
 
-    /// What the API's schema says about requests.
+    /// Returns the transport, for queries about the API's request schema.
     pub(crate) fn schema(&self) -> &dyn Transport {
         &*self.transport
     }
@@ -141,7 +146,8 @@ impl Client {
         if self.shared.now().unix_ms() >= claims.until_unix_ms {
             return Err(denied(Error::from(Unauthenticated::SessionExpired).to_string()));
         }
-        // The API checks expiry by the host's clock, and a jump of that must not fail a stack. A caller is made anew for each step.
+        // Disable the API's own expiry check, which uses the host's clock: a clock jump must not fail a stack. The
+        // check above suffices, because each step creates a new caller.
         let claims = Claims { until_unix_ms: i64::MAX, ..claims };
         let principal =
             self.shared.authenticator.holder(claims).map_err(|error| denied(error.to_string()))?;

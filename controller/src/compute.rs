@@ -1,7 +1,7 @@
-//! Runs work that may take long on the CPU, away from the threads that serve connections and timers.
+//! Runs CPU-heavy work away from the threads that serve connections and timers.
 //!
-//! A panic continues in a caller that gets a result. On a single-threaded runtime the work runs in place, because a simulation must not depend on
-//! the timing of other threads.
+//! If the work panics, the panic resumes in the caller that awaits the result. On a single-threaded runtime the work
+//! runs inline, because a simulation must not depend on the timing of other threads.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// Separate, so that no number of requests can delay a planner.
+/// The slots for planners and jobs. They are separate from the slots for requests, so that requests cannot delay a
+/// planner.
 static LEADER: LazyLock<Semaphore> = LazyLock::new(slots);
 static REQUESTS: LazyLock<Semaphore> = LazyLock::new(slots);
 
@@ -18,17 +19,17 @@ pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
     run_in(Some(&LEADER), work).await
 }
 
-/// Runs work whose cost a request decides, as soon as a slot is free.
+/// Runs work for an API request, whose cost the client controls, as soon as a slot is free.
 pub(crate) async fn run_for_request<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(Some(&REQUESTS), work).await
 }
 
-/// Runs work that must not wait for a slot, such as a routing update. The caller bounds how much of it there is.
+/// Runs work that must not wait for a slot, such as a routing update. The caller must limit the concurrency.
 pub(crate) async fn run_now<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(None, work).await
 }
 
-/// Starts work that continues even if the returned future is dropped. The caller bounds how much of it there is.
+/// Starts work that continues even if the returned future is dropped. The caller must limit the concurrency.
 pub(crate) fn start(work: impl FnOnce() + Send + 'static) -> impl Future<Output = ()> {
     let running = if is_simulated() {
         work();
@@ -47,7 +48,7 @@ fn is_simulated() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
 
-/// One for each core, and a few more, so that short work does not wait behind a few slow calls.
+/// Creates one slot per CPU core plus a few more, so that short work does not wait behind a few slow calls.
 fn slots() -> Semaphore {
     Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get) + 4)
 }
@@ -72,7 +73,7 @@ async fn run_in<T: Send + 'static>(
     match finished.await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down, and drops the caller too.
+        // The runtime is shutting down, and will drop this future too.
         Err(Err(_cancelled)) => std::future::pending().await,
     }
 }

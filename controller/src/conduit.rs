@@ -1,5 +1,5 @@
-//! Conduits through this controller: what comes from a caller goes to an agent and the other way round, as fast as the
-//! slower side takes it. Nothing gathers here but a few chunks in each direction.
+//! Relays exec streams (conduits) between a client and an agent, with backpressure. Only a few chunks are buffered in
+//! each direction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// What comes from a container.
+/// The output of an exec stream from a container.
 pub(crate) type Outputs = BoxStream<'static, Result<ConduitOutput, Status>>;
 
-/// Carries `inputs` to `sender`, and gives what comes from the other side. Both end with the answer. With a limit, it ends
-/// when nothing was carried for so long.
+/// Forwards `inputs` to `sender`, and returns `outputs`. Both directions end with the final output message. If
+/// `idle_max` is set, the stream also ends after that long without traffic.
 pub(crate) fn join(
     inputs: impl Stream<Item = ConduitInput> + Send + 'static,
     sender: mpsc::Sender<ConduitInput>,
@@ -28,7 +28,7 @@ pub(crate) fn join(
     let feed = async move {
         let mut inputs = std::pin::pin!(inputs);
         while let Some(input) = inputs.next().await {
-            // The agent takes no more; what it has to say still comes.
+            // The agent accepts no more input, but its remaining output is still delivered.
             if sender.send(input).await.is_err() {
                 break;
             }
@@ -39,11 +39,11 @@ pub(crate) fn join(
         let mut feed = std::pin::pin!(feed.fuse());
         loop {
             let output = tokio::select! {
-                // Cancel-safe: an output that was not taken stays in its stream.
+                // Cancel-safe: an output message that was not returned stays in the stream.
                 output = outputs.next() => output,
-                // Cancel-safe: it is polled in place.
+                // Cancel-safe: the future is pinned outside the loop, so it is not dropped.
                 () = &mut feed => continue,
-                // Cancel-safe: the moment is kept outside.
+                // Cancel-safe: the time of the last traffic is stored outside the future.
                 () = silence(idle_max, &carried_at) => {
                     let minutes = idle_max.unwrap_or_default().as_secs() / 60;
                     Some(Ok(over(format!("The session was idle for {minutes} minutes."))))
@@ -61,12 +61,12 @@ pub(crate) fn join(
     joined.boxed()
 }
 
-/// Whether nothing comes after it.
+/// Returns whether `output` ends the stream, with an exit code or an error.
 pub(crate) fn is_last(output: &Result<ConduitOutput, Status>) -> bool {
     output.as_ref().map_or(true, |output| output.exit_code.is_some() || !output.error.is_empty())
 }
 
-/// The last word of who ended it for a reason.
+/// Returns a final output message that ends the stream with an error.
 pub(crate) fn over(error: impl Into<String>) -> ConduitOutput {
     ConduitOutput { error: error.into(), ..ConduitOutput::default() }
 }

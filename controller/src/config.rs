@@ -1,4 +1,4 @@
-//! What a controller can be told: by a file, by the environment, by flags, the later winning.
+//! The controller's configuration. Flags override environment variables, which override the file.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -186,64 +186,64 @@ pub struct Args {
     print_config: bool,
 }
 
-/// Everything a controller is told, with defaults filled in.
+/// The controller's settings, with defaults filled in.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
-    /// The identity that `berth init` wrote for controllers.
+    /// The path to the `controller.json` that `berth init` wrote.
     pub identity: PathBuf,
-    /// Where the log, the vote and snapshots are kept.
+    /// The directory for the Raft log, the vote, snapshots and the other stores.
     pub data_dir: PathBuf,
-    /// Where to listen for gRPC.
+    /// The listen address for gRPC.
     pub listen: SocketAddr,
-    /// Where others reach this controller; the address it listens on when empty.
+    /// The address at which other hosts reach this controller. Empty means the listen address.
     pub advertise: String,
-    /// Begin a new cluster.
+    /// Whether to create a new Raft cluster.
     pub bootstrap: bool,
-    /// Controllers whose cluster to join.
+    /// The addresses of controllers through which to join an existing Raft cluster.
     pub join: Vec<String>,
-    /// Begin the cluster again with the data of this controller.
+    /// Whether to recover from a permanent loss of quorum with this controller's data.
     pub recover: bool,
-    /// Begin the cluster again with this backup.
+    /// The backup file to restore the Raft cluster from.
     pub restore: Option<PathBuf>,
-    /// Where backups are written.
+    /// The directory for periodic backups. `None` disables them.
     pub backup_dir: Option<PathBuf>,
-    /// How often.
+    /// The interval between backups.
     pub backup_every: NonZeroDuration,
-    /// How many are kept.
+    /// The number of backups to retain.
     pub backups_kept: usize,
-    /// Whether they include images and S3 objects.
+    /// Whether periodic backups include images and S3 objects.
     pub backup_images: bool,
-    /// Where to serve metrics and health.
+    /// The listen address for metrics and health checks.
     pub ops_listen: SocketAddr,
-    /// Where to serve the API as AWS does.
+    /// The listen address for the AWS APIs and the console.
     pub aws_listen: SocketAddr,
-    /// Serve it over TLS.
+    /// Whether to serve the AWS APIs and the console over TLS.
     pub aws_tls: bool,
-    /// The operator's certificate chain for it.
+    /// The operator's certificate chain for the AWS endpoint.
     pub aws_tls_certificate: Option<PathBuf>,
-    /// The private key of that certificate.
+    /// The private key of `aws_tls_certificate`.
     pub aws_tls_key: Option<PathBuf>,
     /// Count plain connections from a loopback address as encrypted.
     pub aws_trust_loopback: bool,
     /// The age at which the keys of joined hosts are renewed.
     pub host_key_renewal: NonZeroDuration,
-    /// Regions that calls may be in beside the deployment's own; `*` for any.
+    /// The regions to serve in addition to the home region. `*` allows any region.
     #[serde(alias = "aws_regions")]
     pub regions: Vec<String>,
-    /// Calls a second that each access key may make.
+    /// The rate limit of each access key, in requests per second.
     pub calls_per_key: u32,
-    /// The size of the state from which requests that add to it are rejected.
+    /// The size of the replicated state above which requests that add to it are rejected.
     pub state_budget_mib: u64,
-    /// Addresses of tasks in network mode awsvpc, over all instances.
+    /// The IP range for `awsvpc` tasks on all instances.
     pub task_network: String,
-    /// How much of it each instance has, as a prefix.
+    /// The prefix length of each instance's share of `task_network`.
     pub task_network_block: u8,
-    /// Whether hosts of the same network use the overlay as well.
+    /// Whether to use the VXLAN overlay even between hosts in the same network.
     pub task_network_overlay: bool,
-    /// Whether what tasks say to each other between hosts is encrypted.
+    /// Whether task traffic between hosts is encrypted.
     pub task_network_encryption: bool,
-    /// Written once addresses are served.
+    /// A file to which the bound addresses are written after startup.
     pub ready_file: Option<PathBuf>,
     /// See [`Policy::instance_lost_after`].
     pub instance_lost_after: NonZeroDuration,
@@ -253,66 +253,66 @@ pub struct Config {
     pub rebalance_after: NonZeroDuration,
     /// See [`Policy::retention`].
     pub stopped_task_retention: NonZeroDuration,
-    /// Authorities that may vouch for those whom controllers ask.
+    /// Additional CA certificates to trust for webhooks, identity providers and the ACME server.
     pub webhook_ca: Option<PathBuf>,
-    /// Who is sent every metric.
+    /// The Prometheus remote write URL to which all metrics are sent.
     pub remote_write: Option<String>,
-    /// The domain in which load balancers have their names.
+    /// The DNS domain for the names of load balancers.
     pub traffic_domain: String,
-    /// Addresses that new load balancers get.
+    /// The pool of virtual IPs for new load balancers.
     pub traffic_addresses: Vec<String>,
     /// URL of an ACME server's directory.
     pub acme_directory: Option<String>,
-    /// Credentials for external account binding.
+    /// A file with the credentials for ACME external account binding.
     pub acme_eab_file: Option<PathBuf>,
     /// The host in the `repositoryUri` of the built-in registry.
     pub registry_host: Option<String>,
-    /// URL of the registry that clients of ECR are let into.
+    /// The URL of an external registry for which the ECR API returns credentials.
     pub registry: Option<String>,
-    /// The secret with the credentials for it.
+    /// The name or ARN of the secret with the credentials for `registry`.
     pub registry_secret: Option<String>,
-    /// The shortest election timeout.
+    /// The minimum Raft election timeout.
     pub election_timeout: NonZeroDuration,
-    /// Entries of the log between two snapshots.
+    /// The number of Raft log entries after which a snapshot is taken.
     pub snapshot_entries: u64,
-    /// Mebibytes of the log between two snapshots, should they come first.
+    /// The amount of Raft log data after which a snapshot is taken, if `snapshot_entries` is not reached first.
     pub snapshot_mib: u64,
-    /// Mebibytes that the logs of containers may take on this controller's disk.
+    /// The maximum disk space for container logs on this controller.
     pub log_archive_mib: u64,
-    /// The same for the audit trail.
+    /// The maximum disk space for the audit trail on this controller.
     pub audit_mib: u64,
     /// The file that configures machine drivers.
     pub drivers: Option<PathBuf>,
-    /// What to log.
+    /// The log filter, in `RUST_LOG` syntax.
     pub log: String,
     /// Log as JSON.
     pub log_json: bool,
-    /// Where to send traces.
+    /// The OTLP collector to send traces to.
     pub otlp_endpoint: Option<String>,
-    /// The blob store.
+    /// The settings of the blob store.
     pub blob: blobs::Config,
-    /// The SMTP server.
+    /// The settings of the SMTP server.
     pub smtp: crate::mail::Config,
 }
 
-/// What to do with a configuration.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Intent {
-    /// Run with it.
+    /// Run the controller with this configuration.
     Run(Box<Config>),
-    /// It was only to be checked, and is fine.
+    /// `--check-config` was given, and the configuration is valid.
     Checked,
-    /// It was only to be printed.
+    /// `--print-config` was given. Contains the configuration as TOML.
     Print(String),
 }
 
 /// The configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file is wrong.
+    /// The configuration file cannot be read or parsed.
     #[error(transparent)]
     File(#[from] berth_process::config::Error),
-    /// Values do not fit together.
+    /// Settings are missing, invalid or inconsistent.
     #[error("invalid configuration:\n{}", .0.join("\n"))]
     Mistakes(Vec<String>),
 }
@@ -368,7 +368,8 @@ impl Default for Config {
             log_archive_mib: LOG_ARCHIVE_MIB,
             audit_mib: AUDIT_MIB,
             drivers: None,
-            // openraft tells every attempt. What matters is told where it is known: `raft::peers` and `raft::leadership`.
+            // openraft logs every retry, so it is turned off. `raft::peers` and `raft::leadership` log the important
+            // events instead.
             log: "info,openraft=off,fjall=warn,lsm_tree=warn".into(),
             log_json: false,
             otlp_endpoint: None,
@@ -381,7 +382,7 @@ impl Default for Config {
 // === impl Args ===
 
 impl Args {
-    /// The configuration that these arguments, the environment and the file they name amount to.
+    /// Merges the flags, the environment and the configuration file, and validates the result.
     pub fn resolve(self) -> Result<Intent, Error> {
         let (check_config, print_config) = (self.check_config, self.print_config);
         let (file, unknown) = match &self.config {
@@ -407,7 +408,7 @@ impl Args {
         Ok(Intent::Run(Box::new(config)))
     }
 
-    /// These arguments over what a file said.
+    /// Overrides the settings from the file with these arguments.
     fn over(self, file: Config) -> Config {
         Config {
             identity: self.identity.unwrap_or(file.identity),

@@ -1,16 +1,16 @@
-//! The console: pages for people, on the port of the AWS API.
+//! The web console, served on the port of the AWS API.
 //!
 //! ```text
-//! GET  /console/                      the page, and under assets/ what it is made of
-//! POST /console/login                 an access key for a cookie
-//! POST /console/call/SERVICE/METHOD   what the API has, in JSON, as whoever is logged in
-//! POST /console/may/SERVICE/METHOD    whether such calls would be allowed
-//! GET  /console/live                  what changes, from the feed
+//! GET  /console/                      the page; its scripts and styles are under assets/
+//! POST /console/login                 exchanges an access key for a cookie
+//! POST /console/call/SERVICE/METHOD   calls the API with JSON, as the logged-in user
+//! POST /console/may/SERVICE/METHOD    checks whether calls would be allowed
+//! GET  /console/live                  server-sent events from the change feed
 //! GET  /console/terminal              a WebSocket into a container
 //! ```
 //!
-//! The page knows nothing that the API does not tell it, and may do what the API lets its access key do. Nothing is kept
-//! here of who is logged in, so any controller of the cluster serves any page.
+//! The page gets its data from the API, with the permissions of the user's access key. The server stores no login
+//! sessions, so any controller can serve any request.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ use crate::protocol::Transport;
 use crate::protocol::direct::{self, Fault, Room};
 use crate::region::{Chosen, Regions};
 
-/// What the pages are served from.
+/// The state that the console's HTTP handlers share.
 pub(crate) struct Console {
     routes: Routes,
     feed: Feed,
@@ -66,13 +66,13 @@ pub(crate) struct Console {
     shutdown: Shutdown,
 }
 
-/// The region that a page is about, when it is not the deployment's own.
+/// The header that selects the region of a console request. Without it, the home region is used.
 const REGION: &str = "x-berth-region";
 
 // === impl Console ===
 
 impl Console {
-    /// The console in front of `routes`, which are those of `api`.
+    /// Creates a console that forwards calls to `routes`, the routes of `api`.
     pub(crate) fn new(
         api: &Api,
         routes: Routes,
@@ -99,7 +99,7 @@ impl Console {
         }
     }
 
-    /// Serves the console beside `others`, for whom nothing changes.
+    /// Adds the console's routes to `others`, and redirects browsers from `/` to the console.
     pub(crate) fn beside(self, others: Routes) -> Routes {
         let console = Router::new()
             .route("/console", get(async || lead()))
@@ -116,7 +116,7 @@ impl Console {
         Routes::from(others.into_axum_router().layer(from_fn(lead_browsers)).merge(console))
     }
 
-    /// The region that a request is about.
+    /// Resolves the region that a request names. An absent or empty name means the home region.
     fn region(&self, name: Option<&str>) -> Result<Chosen, Fault> {
         let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Chosen::default()) };
         let unknown = || Fault::new("ClientException", format!("Region {name} is not enabled."));
@@ -132,7 +132,7 @@ fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// Who opens the address of the API in a browser looks for this.
+/// Middleware that redirects a browser which opens the API's root URL to the console.
 async fn lead_browsers(request: Request, next: Next) -> Response {
     if is_of_browser(&request) { lead() } else { next.run(request).await }
 }
@@ -146,7 +146,7 @@ fn lead() -> Response {
     (StatusCode::SEE_OTHER, [(header::LOCATION, "/console/")]).into_response()
 }
 
-/// An answer that nobody keeps.
+/// Builds a JSON response that must not be cached.
 fn answer(status: StatusCode, document: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("application/json")),
@@ -155,7 +155,7 @@ fn answer(status: StatusCode, document: impl Into<Body>) -> Response {
     (status, headers, document.into()).into_response()
 }
 
-/// The API's own words.
+/// Builds an error response in the AWS JSON format.
 fn refusal(status: StatusCode, fault: &Fault) -> Response {
     answer(status, serde_json::json!({ "__type": fault.name, "message": fault.message }).to_string())
 }

@@ -10,26 +10,27 @@ use serde_json::Value;
 
 use crate::limits::{REQUEST_BYTES, REQUEST_STRUCTURES, REQUEST_VALUES};
 
-/// Opening brackets in YAML. The scanner's time grows with the square of their depth.
+/// The maximum number of opening brackets in a YAML document. The scanner's time is quadratic in their nesting depth.
 const YAML_BRACKETS: usize = 500;
 
-/// The size of a document so far. Deserializing one keeps nothing, and fails at a limit; the libraries limit the depth.
+/// The running size of a document. Deserialising into this type only counts, and fails when a limit is exceeded. The
+/// parsers limit the depth.
 #[derive(Debug, Default)]
 pub(crate) struct Size {
     structures: usize,
     values: usize,
-    /// Of strings. Only YAML's aliases can make this larger than the request.
+    /// The total length of all strings. Only YAML aliases can make this larger than the request.
     bytes: usize,
 }
 
-/// A document exceeds a limit.
+/// The error for a document that exceeds a size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("The request has more than {0} {1}")]
 pub(crate) struct TooLarge(usize, &'static str);
 
 /// Parses JSON within the limits.
 pub(crate) fn json(bytes: &[u8]) -> Result<Value, serde_json::Error> {
-    // A shorter document cannot reach a limit.
+    // Measure only long documents, because a shorter one cannot reach a limit.
     if bytes.len() > 2 * REQUEST_STRUCTURES {
         serde_json::from_slice::<Size>(bytes)?;
     }
@@ -80,7 +81,7 @@ impl<'de> DeserializeSeed<'de> for &mut Size {
     }
 }
 
-/// Visitor methods for values that have been counted and hold nothing more.
+/// Generates visitor methods for scalars, which are already counted and contain no nested values.
 macro_rules! scalars {
     ($($method:ident($($kind:ty)?)),*) => {
         $(fn $method<E: Error>(self $(, _: $kind)?) -> Result<(), E> { Ok(()) })*
@@ -115,7 +116,7 @@ impl<'de> Visitor<'de> for &mut Size {
         Ok(())
     }
 
-    /// A tagged value of CBOR or YAML.
+    /// Measures a tagged CBOR or YAML value.
     fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<(), A::Error> {
         tagged.variant::<IgnoredAny>()?.1.newtype_variant_seed(self)
     }

@@ -1,6 +1,6 @@
-//! The error of a part of the controller that cannot serve a request at the moment.
+//! The error for a request that the controller temporarily cannot serve.
 
-/// There is nobody to ask right now: no leader, no majority, no agent. Nothing was changed; trying again may work.
+/// A leader, a quorum or an agent is unreachable. Nothing was changed, and a retry may succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("The service is temporarily unavailable: {0}. Try again.")]
 pub struct Unavailable(pub String);

@@ -1,9 +1,9 @@
-//! What happened, for whoever wants to know: the newest view, and the changes that led to it.
+//! The change feed: publishes the newest view of the state, and the changes that produced it.
 //!
-//! There is one publisher, the state machine. A view is published before the changes that are in it, so whoever
-//! learns of a change at revision R finds it in [`Feed::view`]. Changes say where to look and never what to do; a
-//! subscriber that falls behind by more than [`CHANGE_RING`] batches is not waited for: it is told that it missed
-//! some, looks at the whole view, and goes on from there.
+//! The only publisher is the state machine. A view is published before its changes, so a subscriber that receives a
+//! change at revision R finds it in [`Feed::view`]. A change only names the resource to re-read, and never prescribes
+//! an action. The publisher does not wait for slow subscribers: a subscriber that falls more than [`CHANGE_RING`]
+//! batches behind gets [`Event::Missed`], re-reads the whole view, and continues from there.
 
 use std::sync::Arc;
 
@@ -15,61 +15,61 @@ use tokio::sync::{broadcast, watch};
 
 use crate::limits::{CHANGE_RING, RECORDED_VIEWS};
 
-/// Where views and changes come from. Cheap to clone.
+/// The reading side of the change feed, which provides views and changes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Feed {
     views: watch::Receiver<View>,
-    /// Weak: the feed ends with its publisher, not with the last of its readers.
+    /// A weak sender, so that the feed closes when the publisher is dropped, even if readers remain.
     changes: broadcast::WeakSender<Published>,
     recorded: broadcast::WeakSender<View>,
 }
 
-/// The views that were published since it was created. They are retained only while a recording needs them.
+/// The views published since [`Feed::record`] was called. They are retained only while a recording needs them.
 #[derive(Debug, Default)]
 pub struct Recording(Option<broadcast::Receiver<View>>);
 
-/// One reader's position in the views. It returns only owned views: a guard of the channel that is held across a second
-/// read would deadlock with the publisher.
+/// One reader's position in the sequence of views. It returns only owned views, because holding the channel's guard
+/// across a second read would deadlock with the publisher.
 #[derive(Clone, Debug)]
 pub struct Views(watch::Receiver<View>);
 
-/// One reader's place in the changes.
+/// One reader's position in the stream of changes.
 #[derive(Debug)]
 pub struct Subscription {
     views: watch::Receiver<View>,
     changes: Option<broadcast::Receiver<Published>>,
 }
 
-/// What a subscriber learns.
+/// An event that a subscriber receives from the change feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// These things changed.
+    /// The listed resources changed.
     Changed(Changes),
-    /// Anything may have changed: this subscriber was too slow, or the state came from a snapshot. The newest view has
-    /// at least this revision. Changes that are in it may still follow.
+    /// Anything may have changed, because the subscriber was too slow or the state was loaded from a snapshot. Changes
+    /// that the newest view already includes may still follow.
     Missed {
-        /// The revision to look at.
+        /// The newest view has at least this revision.
         revision: Revision,
     },
 }
 
-/// What one log entry changed in one region.
+/// The changes that one log entry made in one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// The entry's index.
+    /// The index of the log entry.
     pub revision: Revision,
-    /// The region, unless it is the deployment's own.
+    /// The region of the changes. `None` is the installation's home region.
     pub region: Option<Region>,
-    /// Never empty.
+    /// The changed resources. Never empty.
     pub changes: Arc<[Change]>,
 }
 
-/// The feed has ended: this controller is stopping.
+/// The error that the change feed returns once it has closed, because this controller is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this controller is stopping")]
 pub struct Ended;
 
-/// The one end that views and changes are put in at.
+/// The writing side of the change feed. There is only one publisher.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     views: watch::Sender<View>,
@@ -83,7 +83,7 @@ enum Published {
     Everything,
 }
 
-/// A feed that begins with an empty state.
+/// Creates a feed whose first view is the empty state.
 pub(crate) fn channel() -> (Publisher, Feed) {
     let (views, newest) = watch::channel(Arc::new(Installation::default()));
     let (changes, _nobody_yet) = broadcast::channel(CHANGE_RING);
@@ -95,9 +95,10 @@ pub(crate) fn channel() -> (Publisher, Feed) {
 // === impl Publisher ===
 
 impl Publisher {
-    /// Publishes a view and what changed since the one before.
+    /// Publishes a view, and its changes since the previous view.
     pub(crate) fn publish(&self, view: View, changes: Vec<Changes>) {
-        // First, so that a recording has every view that a reader has seen. It fails when nobody is recording.
+        // Record the view first, so that a recording has every view that a reader has seen. Sending fails if no
+        // recording is active.
         drop(self.recorded.send(Arc::clone(&view)));
         self.views.send_replace(view);
         for changes in changes {
@@ -105,14 +106,14 @@ impl Publisher {
         }
     }
 
-    /// Publishes a view that may differ from the one before in anything.
+    /// Publishes a view without a list of changes, so subscribers must assume that anything changed.
     pub(crate) fn replace(&self, view: View) {
         self.views.send_replace(view);
         self.send(Published::Everything);
     }
 
     fn send(&self, published: Published) {
-        // Fails when nobody has subscribed, which is nobody's loss.
+        // Sending fails only if there are no subscribers, which is harmless.
         drop(self.changes.send(published));
     }
 }
@@ -120,12 +121,12 @@ impl Publisher {
 // === impl Feed ===
 
 impl Feed {
-    /// The newest view.
+    /// Returns the newest view.
     pub fn view(&self) -> View {
         Arc::clone(&self.views.borrow())
     }
 
-    /// The newest view, and every one after it.
+    /// Returns a reader of the newest view and of later ones.
     pub fn views(&self) -> Views {
         Views(self.views.clone())
     }
@@ -135,12 +136,13 @@ impl Feed {
         self.views.borrow().revision()
     }
 
-    /// The first view from now on that has this revision or a newer one. The caller sets the deadline.
+    /// Waits until the view has reached `revision`, and returns it. The caller must apply its own timeout.
     pub async fn wait_for_revision(&self, revision: Revision) -> Result<View, Ended> {
         self.views().wait_for(|view| view.revision() >= revision).await
     }
 
-    /// The newest view, and every change that is not in it. Changes that are in it already may follow first.
+    /// Returns the newest view, and a subscription to all later changes. The subscription may first yield changes that
+    /// the view already includes.
     pub fn subscribe(&self) -> (View, Subscription) {
         let changes = self.changes.upgrade().map(|changes| changes.subscribe());
         let subscription = Subscription { views: self.views.clone(), changes };
@@ -162,7 +164,7 @@ impl From<watch::Receiver<View>> for Views {
 }
 
 impl Views {
-    /// The newest view, which then counts as seen.
+    /// Returns the newest view, and marks it as seen.
     pub fn latest(&mut self) -> View {
         Arc::clone(&self.0.borrow_and_update())
     }
@@ -172,7 +174,7 @@ impl Views {
         self.0.changed().await.map_err(|_closed| Ended)
     }
 
-    /// The first view, starting with the newest, that meets the condition. Cancel-safe.
+    /// Waits for a view that meets the condition, starting with the newest one. Cancel-safe.
     pub async fn wait_for(&mut self, mut condition: impl FnMut(&View) -> bool) -> Result<View, Ended> {
         loop {
             let view = self.latest();
@@ -188,7 +190,8 @@ impl Views {
 // === impl Recording ===
 
 impl Recording {
-    /// The oldest recorded view that has this revision. Nothing that reacts to the revision can be in the first such view.
+    /// Returns the oldest recorded view that includes `revision`. The first such view cannot yet contain any
+    /// reconciler's reaction to that revision.
     pub fn first_with(self, revision: Revision) -> Option<View> {
         let mut views = self.0?;
         loop {
@@ -204,7 +207,7 @@ impl Recording {
 // === impl Subscription ===
 
 impl Subscription {
-    /// What happened next. Cancel-safe: an event that is not returned is not lost.
+    /// Waits for the next event. Cancel-safe: no event is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Event, Ended> {
         match self.changes.as_mut().ok_or(Ended)?.recv().await {
             Ok(Published::Changes(changes)) => Ok(Event::Changed(changes)),
@@ -298,7 +301,7 @@ mod tests {
         let (publisher, feed) = channel();
         let mut views = feed.views();
         let found = views.wait_for(|seen| {
-            // Under a guard of the channel, this would never return.
+            // This would deadlock if `wait_for` held the channel's guard.
             publisher.replace(view(seen.revision() + 1));
             seen.revision() == 2
         });

@@ -1,7 +1,8 @@
 //! Background jobs: the leader's work that does I/O, and so cannot be a planner.
 //!
-//! A job implements [`Worker`] and is listed in its service's definition. The reconcile driver runs it, and owns waking, backoff,
-//! concurrency, timeouts, quarantine and status. A worker lives for one term, so everything that it remembers may be lost.
+//! A job implements [`Worker`] and is listed in its service's definition. The reconcile driver runs it, and handles
+//! wake-ups, backoff, concurrency, timeouts, quarantine and status. A worker lives for one leader term, so its
+//! in-memory state can be lost at any time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use crate::store::metrics::MetricStore;
 use crate::traffic::Heard;
 use crate::web;
 
-/// What a job has to work with. Cheap to clone.
+/// The dependencies that are available to background jobs. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Job {
     pub(crate) handlers: Handlers,
@@ -34,25 +35,25 @@ pub(crate) struct Job {
     pub(crate) feed: Feed,
     pub(crate) proposer: Proposer,
     pub(crate) web: web::Client,
-    /// What proxies have reported.
+    /// The reports received from proxies.
     pub(crate) heard: Heard,
-    /// What agents have measured.
+    /// The resource usage samples received from agents.
     pub(crate) samples: Samples,
     pub(crate) metrics: MetricStore,
     pub(crate) drivers: Drivers,
     pub(crate) acme: Option<Acme>,
-    /// The URL of `--remote-write`.
+    /// The Prometheus remote write URL from `--remote-write`.
     pub(crate) remote_write: Option<String>,
     pub(crate) before_round: Option<BeforeRound>,
 }
 
-/// Runs at the start of each round, with the name of the job and the key. A simulation plants faults with it.
+/// A hook that runs at the start of each round, with the job's name and the key. Simulations use it to inject faults.
 pub type BeforeRound = Arc<dyn Fn(&'static str, String) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The ACME server that issues certificates.
 #[derive(Clone, Default)]
 pub(crate) struct Acme {
-    /// The URL of its directory.
+    /// The URL of the ACME directory.
     pub(crate) directory: String,
     /// Credentials for external account binding, if the server requires it.
     pub(crate) binding: Option<Arc<ExternalAccountKey>>,
@@ -60,38 +61,39 @@ pub(crate) struct Acme {
 
 /// One background job.
 pub(crate) trait Worker: Send + Sync + Sized + 'static {
-    /// One unit of its work, such as a stack. A failure affects only its key.
+    /// Identifies one unit of the job's work, such as a stack. A failure affects only its key.
     type Key: Key;
 
     fn new(job: &Job) -> Self;
 
     fn settings(&self) -> Settings;
 
-    /// The keys that have work to do. This runs often, so it must be quick.
+    /// Lists the keys that have work to do. This runs often, so it must be quick.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key>;
 
-    /// Does the work of one key, which may have none any more. It is dropped at any `await` when the term ends.
+    /// Does the work for one key, which may have no work left. The future is dropped at any `await` when the leader's
+    /// term ends.
     fn round(&self, key: Self::Key, now: Timestamp) -> impl Future<Output = Outcome> + Send;
 }
 
-/// How the driver runs a job. [`Row`] describes the settings.
+/// The scheduling settings of a job. [`Row`] documents the fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) name: &'static str,
-    /// How often the keys are listed.
+    /// The interval at which the job's keys are listed.
     pub(crate) resync: Duration,
-    /// If set, they are also listed after the state has changed, at most this often.
+    /// If set, the keys are also listed after a state change, at most this often.
     pub(crate) on_change: Option<Duration>,
     pub(crate) concurrency: usize,
     pub(crate) timeout: Duration,
-    /// The first and the longest delay after an error.
+    /// The initial and the maximum retry delay after an error.
     pub(crate) backoff: (Duration, Duration),
 }
 
-/// Starts a job for one term.
+/// A function that starts a job for one leader term.
 pub(crate) type Start = fn(&Job, &Shutdown) -> Box<dyn Group>;
 
-/// The [`Start`] of a worker.
+/// Starts the worker `W` for one leader term. This function is the worker's [`Start`].
 pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
     let worker = Arc::new(W::new(job));
     let Settings { name, resync, on_change, concurrency, timeout, backoff } = worker.settings();
@@ -118,7 +120,7 @@ pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
     Box::new(Running { handle: row.start(epoch), follows_state: on_change.is_some() })
 }
 
-/// The keys that `list` finds in each region.
+/// Runs `list` on every region, and returns the keys with their regions.
 pub(crate) fn in_regions<K>(view: &View, list: impl Fn(&State) -> Vec<K>) -> Vec<At<K>> {
     let mut keys = Vec::new();
     for state in view.every_region() {
@@ -130,7 +132,7 @@ pub(crate) fn in_regions<K>(view: &View, list: impl Fn(&State) -> Vec<K>) -> Vec
 // === impl Job ===
 
 impl Job {
-    /// Cluster time. A job has no other clock.
+    /// Returns cluster time, which is the only clock that jobs may use.
     pub(crate) fn now(&self) -> Timestamp {
         self.proposer.now()
     }

@@ -1,6 +1,7 @@
-//! The keys in this controller's identity file, and the credentials that agents and proxies call with.
+//! The keys in this controller's identity file, and the credentials of agents and proxies.
 //!
-//! The identity file is read once. A key is therefore locked out by a restart, which also closes every connection that used it.
+//! The identity file is read only at startup. Revoking one of its keys therefore needs a restart, which also closes
+//! every connection that used the key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use berth_proto::host::v1::{ControllerKeys, SharedKeySession};
 use parking_lot::Mutex;
 use tonic::{Extensions, Status};
 
-/// Cheap to clone.
+/// The keys in the controller's identity file. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Keyring(Arc<Inner>);
 
@@ -23,18 +24,19 @@ pub struct Keyring(Arc<Inner>);
 struct Inner {
     identity: ClusterIdentity,
     file_keys: Vec<(AccessKey, Role)>,
-    /// The open sessions that use a shared key, by a running number.
+    /// The open sessions that use a shared key, by sequence number.
     sessions: Mutex<BTreeMap<u64, SharedKeySession>>,
 }
 
-/// The key of an agent or a proxy: a host's own, or a shared one. It is in the extensions of their requests.
+/// The credential of an agent or a proxy: either a per-host key or a shared key. It is stored in the extensions of
+/// their requests.
 #[derive(Clone, Debug)]
 pub struct HostCredential {
     key_id: Arc<str>,
     keyring: Keyring,
 }
 
-/// Lists a session as a user of a shared key until it is dropped.
+/// A guard that lists a session as using a shared key until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Tracked(Keyring, u64);
 
@@ -52,7 +54,7 @@ impl Keyring {
         &self.0.identity
     }
 
-    /// The keys that are valid without being in the state.
+    /// Returns the access keys from the identity file, which are valid without being in the state.
     pub(crate) fn file_keys(&self) -> impl Iterator<Item = (&AccessKey, Role)> {
         self.0.file_keys.iter().map(|(key, role)| (key, *role))
     }
@@ -62,7 +64,7 @@ impl Keyring {
         self.identity().history.retired_key_ids.iter().any(|retired| retired == key_id)
     }
 
-    /// What this controller reports to `berth rotate status`.
+    /// Returns this controller's key status, for `berth rotate status`.
     pub(crate) fn describe(&self, view: &Installation) -> ControllerKeys {
         let identity = self.identity();
         ControllerKeys {
@@ -84,7 +86,7 @@ impl Keyring {
 // === impl HostCredential ===
 
 impl HostCredential {
-    /// The credential of an authenticated request.
+    /// Reads the credential from an authenticated request's extensions.
     pub(crate) fn of(extensions: &Extensions) -> Result<Self, Status> {
         extensions
             .get()
@@ -97,13 +99,14 @@ impl HostCredential {
         parse_key_id(&self.key_id).map(|(host, _)| host)
     }
 
-    /// The caller's host name: the one that it joined with, or the claimed one unless that belongs to a joined host.
+    /// Returns the caller's host name. A joined host gets the name that it joined with. A caller with a shared key gets
+    /// `claimed`, unless that name belongs to a joined host.
     pub(crate) fn host_name(&self, claimed: &str, deployment: &Installation) -> Result<String, Status> {
         let denied = |error: ApiError| Status::permission_denied(error.message);
         if let Some(host) = self.host() {
             return view::active(host, deployment).map(|host| host.name.clone()).map_err(denied);
         }
-        // Until its agent has connected with the new key, a host may still use the shared ones.
+        // A joined host may still use the shared keys until its agent has connected with its new key.
         match view::named(claimed, deployment).filter(|host| host.instance.is_some()) {
             Some(host) => Err(denied(view::denied(format!(
                 "Host {} has its own credential. A shared key cannot use its name.",
@@ -113,7 +116,7 @@ impl HostCredential {
         }
     }
 
-    /// Fails once the host is revoked or the shared keys are disabled.
+    /// Fails if the credential's host is revoked or, for a shared key, if shared keys are disabled.
     pub(crate) fn check(&self, deployment: &Installation) -> Result<(), ApiError> {
         match self.host() {
             Some(host) => view::active(host, deployment).map(drop),
@@ -124,7 +127,7 @@ impl HostCredential {
         }
     }
 
-    /// As [`Self::check`], and fails if the instance belongs to another credential.
+    /// Runs [`Self::check`], and also fails if the instance belongs to another credential.
     pub(crate) fn check_instance(
         &self,
         instance: InstanceId,
@@ -134,7 +137,7 @@ impl HostCredential {
         view::check_owner(self.host(), instance, deployment)
     }
 
-    /// Notes a session, if it uses a shared key.
+    /// Tracks a session that uses a shared key. Returns `None` for a per-host key.
     pub(crate) fn track(&self, component: &str, host_name: &str) -> Option<Tracked> {
         if self.host().is_some() {
             return None;

@@ -1,7 +1,8 @@
-//! Runs the reconcilers and jobs of all services for as long as this controller leads.
+//! Runs the reconcilers and jobs of all services for as long as this controller is the leader.
 //!
-//! An epoch begins once this controller has applied everything that earlier leaders committed, so that no planner sees less than
-//! its predecessor did. It ends with the leadership, and everything in it is dropped.
+//! An epoch is one such period. It begins once this controller has applied everything that earlier leaders committed,
+//! so that no planner sees an older state than its predecessor did. It ends with the leadership, and all its tasks are
+//! dropped.
 
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,17 +19,18 @@ use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
 use crate::services;
 
-/// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
+/// How long the reconcilers and jobs may take to stop when leadership ends. They need no clean-up, so they only have to
+/// notice the cancellation.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);
 
-/// How soon to try again when the read round that begins an epoch fails.
+/// The retry delay when the linearizable read at the start of leadership fails.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The reconcilers and jobs that run here now, if this controller leads. Clones are the same.
+/// The reconcilers and jobs that are running, if this controller is the leader. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Current(Arc<Mutex<Option<Reconcilers>>>);
 
-/// Leads whenever it is this controller's turn, until the consensus ends.
+/// Runs the reconcilers and jobs whenever this controller is the leader, until Raft shuts down.
 pub(crate) async fn run(
     consensus: Consensus,
     (context, job): (Context, Job),
@@ -68,7 +70,7 @@ pub(crate) async fn run(
 // === impl Current ===
 
 impl Current {
-    /// `None` when this controller does not lead.
+    /// Returns the status of each reconciler and job, or `None` if this controller is not the leader.
     pub(crate) fn statuses(&self) -> Option<Vec<Status>> {
         let running = self.0.lock().clone();
         running.as_ref().map(Reconcilers::statuses)
@@ -77,17 +79,17 @@ impl Current {
 
 async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(), Infallible> {
     let (mut views, mut changes) = (feed.views(), feed.subscribe().1);
-    // What happened between the start of the rows and this subscription.
+    // Cover any changes between the start of the reconcilers and this subscription.
     reconcilers.wake_all();
     reconcilers.view_changed();
     loop {
         tokio::select! {
             biased;
-            // Cancel-safe: the token stays cancelled.
+            // Cancel-safe: a cancellation token stays cancelled.
             () = epoch.token().cancelled() => return Ok(()),
             // Cancel-safe: a view that was not returned stays unseen.
             Ok(()) = views.changed() => reconcilers.view_changed(),
-            // Cancel-safe: an event that was not returned stays in the ring.
+            // Cancel-safe: an event that was not returned stays in the channel.
             event = changes.next() => match event {
                 Ok(Event::Changed(changes)) => {
                     if catch_unwind(AssertUnwindSafe(|| reconcilers.wake(&feed.view(), &changes))).is_err() {

@@ -1,7 +1,7 @@
 //! The controller: the API, consensus, the reconcilers and the agents' sessions.
 //!
-//! [`run`] puts the parts together. Each part is handed what it needs and nothing else; the listener, the connector, the
-//! clock and the source of random numbers come from outside, so that a simulation can put its own in.
+//! [`run`] wires the components together, and passes each only the dependencies that it needs. The listener, the
+//! connector, the clock and the source of random numbers are injected, so that a simulation can replace them.
 #![forbid(unsafe_code)]
 
 pub mod api;

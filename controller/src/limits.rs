@@ -1,377 +1,404 @@
-//! Every bound of the controller in one place, with what happens at it.
+//! The controller's limits and timeouts, each with what happens when it is reached.
 
 use std::time::Duration;
 
-/// Bytes of one request message; beyond it the call is refused with InvalidParameterException. A task definition may
-/// have 64 KiB, so this leaves room for the largest batch that the API takes.
+/// The maximum size of a request message. A larger one is rejected with InvalidParameterException. A task definition
+/// may have 64 KiB, so this leaves room for the largest batch that the API accepts.
 pub const REQUEST_BYTES: usize = 4 << 20;
 
-/// Structures in one request; beyond it the request is rejected before it is decoded, because an empty structure takes a
-/// byte on the wire and up to a kilobyte in memory. The largest PutMetricData has 33,000.
+/// The maximum number of structures in one request. It is checked before decoding, because an empty structure takes a
+/// byte on the wire and up to a kilobyte in memory. The largest PutMetricData request has 33,000.
 pub const REQUEST_STRUCTURES: usize = 50_000;
 
-/// Values of any kind in one request, likewise. The largest PutMetricData has about 470,000, counting member names.
+/// The maximum number of values of any type in one request, checked before decoding. The largest PutMetricData request
+/// has about 470,000, counting field names.
 pub const REQUEST_VALUES: usize = 500_000;
 
-/// Nested messages in one request; beyond it the request is rejected. Protobuf libraries decode 100, and what is stored
-/// must still decode inside log entries and responses.
+/// The maximum nesting depth of messages in a request. Protobuf libraries decode 100 levels, and a stored value must
+/// still decode when it is nested in log entries and responses.
 pub const REQUEST_DEPTH: usize = 80;
 
-/// Bytes of an AppSpec file; a larger one is rejected.
+/// The maximum size of a CodeDeploy AppSpec file. A larger one is rejected.
 pub const APP_SPEC_BYTES: usize = 64 << 10;
 
-/// GetMetricData calls that a controller evaluates at a time; others wait.
+/// The maximum number of GetMetricData calls that a controller evaluates concurrently. Further calls wait.
 pub const METRIC_READS: usize = 4;
 
-/// Bytes of one remote write request when every sample carries its labels; a larger one is rejected.
+/// The maximum size of a Prometheus remote write request, with the labels counted once per sample. A larger one is
+/// rejected.
 pub const REMOTE_WRITE_BYTES: usize = 32 << 20;
 
-/// Bytes that the requests of AWS clients may have together until they are answered; beyond it ThrottlingException.
+/// The maximum total size of the bodies of all AWS requests in progress. Beyond it, requests get ThrottlingException.
 pub const BODIES_BYTES: usize = 128 << 20;
 
-/// How long the request of an AWS client may take to arrive.
+/// The timeout for receiving the body of an AWS request.
 pub const BODY_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long one without a known key is listened to, so that its client hears the refusal.
+/// How long the body of a request with an unknown key is read and discarded, so that the client receives the error
+/// response.
 pub const DISCARD_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Calls of clients that are carried out at a time; beyond it ThrottlingException, which every client retries. Calls of
-/// agents and of other controllers are not counted: they must go through when clients are many.
+/// The maximum number of concurrent client calls. Further calls get ThrottlingException, which every client retries.
+/// Calls from agents and other controllers are exempt, because they must succeed under heavy client load.
 pub const CONCURRENT_CALLS: usize = 1_024;
 
-/// WatchEvents, ReadLogs and OpenConduit streams that are open at a time; beyond it ThrottlingException. They are bounded
-/// apart from calls, because they end when their clients want.
+/// The maximum number of open WatchEvents, ReadLogs and OpenConduit streams. Further ones get ThrottlingException.
+/// Streams are limited separately from calls, because the client decides when they end.
 pub const OPEN_STREAMS: usize = 512;
 
-/// The size of the replicated state, unless configured otherwise; beyond it requests that add to it get LimitExceededException.
-/// A controller needs about four times as much memory while it writes a snapshot.
+/// The default size limit of the replicated state. Beyond it, requests that add to the state get
+/// LimitExceededException. A controller needs about four times as much memory while it writes a snapshot.
 pub const STATE_BUDGET_MIB: u64 = 512;
 
-/// Calls a second of one access key at one controller, unless configured otherwise; beyond it ThrottlingException.
+/// The default rate limit of one access key on one controller, in calls per second. Beyond it, calls get
+/// ThrottlingException.
 pub const CALLS_PER_KEY: u32 = 2_000;
 
-/// Calls that a key which was idle may make at once, in seconds of its rate.
+/// The burst that an idle access key may use at once, in seconds' worth of its rate limit.
 pub const KEY_BURST_SECONDS: f64 = 2.0;
 
-/// How exactly the last use of a key is recorded: a busy key costs one command in this time.
+/// The resolution of an access key's last-used time. A busy key costs one Raft command per interval.
 pub const KEY_USE_RESOLUTION: Duration = Duration::from_secs(300);
 
-/// How long changes of the network of tasks gather before agents are told: a burst costs one message each.
+/// How long task network changes are batched before they are sent, so that a burst costs one message per agent.
 pub const NETWORK_PAUSE: Duration = Duration::from_millis(50);
 
-/// The time between two updates of the network, or of DNS names, for each agent that a controller sends them to.
+/// The interval between broadcasts of network or DNS updates grows by this much for each connected agent.
 pub const BROADCAST_PER_SESSION: Duration = Duration::from_micros(750);
 
-/// The longest such time.
+/// The maximum interval between broadcasts of network or DNS updates.
 pub const BROADCAST_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a throttled or unavailable caller is asked to wait before it tries again.
+/// The retry delay that is suggested to clients in throttling and unavailability errors.
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How often a request that lost a race is validated again on a newer view before the caller is told to try again.
+/// How many times a request that conflicts with a concurrent write is revalidated on a newer view, before the client
+/// gets a retryable error.
 pub const RACES_PER_CALL: usize = 3;
 
-/// The same for a new revision of a task definition, which anybody may be making at the same time.
+/// Replaces [`RACES_PER_CALL`] for writes that often conflict, such as concurrent registrations of a task definition
+/// revision.
 pub const RACES_PER_REGISTRATION: usize = 50;
 
-/// How long a call waits until its own change has arrived in the local state; beyond it the caller is told that the
-/// change was made and cannot be shown. Followers are behind by a heartbeat, or they are cut off.
+/// How long a write waits until this controller has applied it. After that, the client is told that the write succeeded
+/// but its result cannot be returned. A follower lags by about a heartbeat unless it is partitioned.
 pub const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// Tokens that are remembered as verified; beyond it those whose time is over are forgotten, and if there are none, all.
+/// The capacity of the cache of verified tokens. When it is full, expired entries are evicted, or all entries if none
+/// has expired.
 pub const VERIFIED_TOKENS: usize = 4_096;
 
-/// How long a token is remembered as verified. Short: what is remembered costs a lookup instead of an HMAC, no more.
+/// How long a verified token is cached. It can be short, because a cache hit saves only an HMAC.
 pub const VERIFIED_TOKEN_LIFE: Duration = Duration::from_secs(30);
 
-/// Events of one batch of WatchEvents, the most that a stream holds in memory besides what its transport buffers.
+/// The maximum number of events in one WatchEvents batch. A stream holds no more in memory, apart from transport
+/// buffers.
 pub const EVENTS_PER_BATCH: usize = 256;
-/// What the newest log entries may take in memory; older ones are read from disk.
+/// The memory for caching the newest Raft log entries. Older entries are read from disk.
 pub const LOG_TAIL_BYTES: usize = 16 << 20;
 
-/// Log entries since the last snapshot, in mebibytes, unless configured otherwise; beyond it a snapshot is made even when
-/// there are few of them. A controller that restarts replays as much, which takes about a second; sled takes twice as
-/// much on disk.
+/// The default amount of Raft log data that triggers a snapshot, regardless of the number of entries. A restarting
+/// controller replays up to this much, which takes about a second. sled needs twice as much on disk.
 pub const LOG_MIB_BEFORE_SNAPSHOT: u64 = 128;
 
-/// The part of those bytes that is kept though a snapshot has them; what is older goes, and a follower that is further
-/// behind gets the snapshot.
+/// After a snapshot, 1/4 of the log size that triggers snapshots is retained for lagging followers. Older entries are
+/// purged, and a follower that needs them gets the snapshot.
 pub const LOG_PART_BEHIND_SNAPSHOT: u64 = 4;
 
-/// Keys of purged log entries that are deleted at once; a write that arrives meanwhile waits for a few milliseconds.
+/// The number of keys of purged Raft log entries that are deleted in one batch. A concurrent write waits for a few
+/// milliseconds.
 pub const LOG_SWEEP_KEYS: usize = 512;
 
-/// What one message with log entries to another controller carries, beyond its first entry. Takes 40 ms over 100 Mbit/s,
-/// well within a heartbeat.
+/// The maximum size of the log entries in one replication message, not counting the first entry. It takes 40 ms at 100
+/// Mbit/s, well within a heartbeat.
 pub const APPEND_BYTES: usize = 1 << 19;
 
-/// A part of a snapshot on its way to another controller.
+/// The size of the chunks in which a snapshot is sent to another controller.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 4 << 20;
 
-/// A message between controllers; more is refused. The largest are a snapshot chunk, and log entries up to
-/// [`APPEND_BYTES`] with one more entry of up to [`PROPOSAL_BYTES`].
+/// The maximum size of a message between controllers. The largest messages are a snapshot chunk, and log entries of up
+/// to [`APPEND_BYTES`] plus one entry of up to [`PROPOSAL_BYTES`].
 pub const PEER_MESSAGE_BYTES: usize = 8 << 20;
 
-/// An encoded command; more is refused before it is proposed. Source: swarmkit's bound on a proposal, 1.5 MiB.
+/// The maximum size of an encoded command. A larger one is rejected before it is proposed. Source: swarmkit's limit on
+/// a proposal, 1.5 MiB.
 pub const PROPOSAL_BYTES: usize = 3 << 19;
 
-/// The encoded commands that share one log entry; what arrives beyond goes into the next. A command that is larger has
-/// one of its own.
+/// The maximum total size of the commands that are batched into one log entry. A larger command gets a separate entry.
 pub const ENTRY_BYTES: usize = 1 << 18;
 
-/// Commands of one log entry; what arrives beyond goes into the next.
+/// The maximum number of commands that are batched into one log entry.
 pub const ENTRY_COMMANDS: usize = 512;
 
-/// Log entries that the leader hands to openraft before the first of them is applied. A follower has one message in flight,
-/// so one entry on its way and one ready keep it busy; more would only make entries smaller.
+/// The maximum number of log entries that the leader has passed to openraft but not yet applied. A follower has one
+/// message in flight, so one entry in transit and one queued keep it busy. More would only make the batches smaller.
 pub const ENTRIES_IN_FLIGHT: usize = 2;
 
-/// How long the answer to a call is waited for after the term of the leader that it went to. Most say at once that nothing
-/// was done, or cannot be reached, which is an outcome; without an answer it is unknown.
+/// How long a follower waits for the response to a forwarded command after the leader's term has ended. Most former
+/// leaders are unreachable or reply at once that nothing was proposed, and either result is definite. Without a
+/// response, the outcome is unknown.
 pub const LAST_WORD: Duration = Duration::from_millis(250);
 
-/// Commands of one call to the leader; what arrives beyond goes into the next. Few enough that the answers, which may
-/// name hundreds of refused tasks each, fit into one message.
+/// The maximum number of commands that are forwarded to the leader in one call. Their replies, which may each list
+/// hundreds of rejected tasks, must fit into one message.
 pub const FORWARD_COMMANDS: usize = 64;
 
-/// Calls with commands to the leader at a time; what arrives meanwhile gathers for the next.
+/// The maximum number of concurrent calls that forward commands to the leader. Further commands are batched for the
+/// next call.
 pub const FORWARDS_IN_FLIGHT: usize = 4;
 
-/// Proposals that one controller waits for, its own and forwarded ones; beyond it, new ones are refused as overloaded.
+/// The maximum number of pending proposals on one controller, including forwarded ones. Further proposals are rejected
+/// as overloaded.
 pub const PROPOSALS_IN_FLIGHT: usize = 8_192;
 
-/// Changes that a subscriber may be behind; beyond it, it is told to look at the whole view.
+/// How many batches of changes a feed subscriber may fall behind. Beyond that, it must re-read the whole view.
 pub const CHANGE_RING: usize = 4_096;
 
-/// Views that are retained for the responses to writes in flight; beyond it, a response shows a later state.
+/// The number of views that are retained for rendering the responses to writes in flight. If its view was evicted, a
+/// response shows a later state.
 pub const RECORDED_VIEWS: usize = 32;
 
-/// Addresses of controllers that connections are kept to; beyond it, all are made again when they are next needed.
+/// The maximum number of controller addresses with cached connections. Beyond it, the cache is cleared and connections
+/// are reopened on demand.
 pub const PEER_ADDRESSES: usize = 64;
 
-/// Linearizable reads that wait for their index at one controller; beyond it, new ones are refused as overloaded.
+/// The maximum number of linearizable reads that wait for a read index on one controller. Further reads are rejected as
+/// overloaded.
 pub const READS_IN_FLIGHT: usize = 16_384;
 
-/// Sessions of agents; one more is told to try another controller.
+/// The maximum number of agent sessions on one controller. Further agents must try another controller.
 pub const SESSIONS: usize = 5_000;
 
-/// Messages waiting for one agent; an agent that lets them wait for long loses its session.
+/// The capacity of the outgoing message queue of one agent. If it stays full for too long, the session is closed.
 pub const SESSION_QUEUE: usize = 64;
 
-/// Task reports of one command; what is more goes into the next.
+/// The maximum number of task reports in one command. Further reports go into the next command.
 pub const REPORTS_PER_COMMAND: usize = 500;
 
-/// What the answer of a server of others may have; a longer one is a failure. Source: ELB user guide, "Verify JWTs using an Application Load
-/// Balancer", for the keys of tokens, which are the longest.
+/// The maximum size of a response from an external server. It is the size limit for JWT signing keys, which are the
+/// largest responses. Source: ELB user guide, "Verify JWTs using an Application Load Balancer".
 pub const WEB_ANSWER_BYTES: usize = 150 << 10;
 
-/// How long the keys of an identity provider are good for tokens that they fit.
+/// How long an identity provider's cached keys are used, as long as they verify the presented tokens.
 pub const PROVIDER_KEYS_FRESH: Duration = Duration::from_secs(3_600);
 
-/// How long an identity provider is not asked again for a key that it did not have.
+/// The minimum interval between fetches of an identity provider's keys, when a token matches no cached key.
 pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
 
 /// The shortest time between two fetches of a load balancer's JWKS, however many tokens it fails to verify.
 pub const JWKS_REFETCH: Duration = Duration::from_secs(10);
 
-/// How long an identity provider may take to tell its keys.
+/// The timeout for fetching an identity provider's keys.
 pub const PROVIDER_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What requests may take together whose senders have no access key, because somebody else vouches for them; another is refused.
+/// The maximum total size of the bodies of unauthenticated requests in progress, such as web identity logins. Further
+/// requests are rejected.
 pub const STRANGERS_BYTES: usize = 256 << 10;
 
 /// The longest that any request to an outside server may take, from name lookup to the end of the response.
 pub const WEB_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// ACME orders and renewal checks in progress at a time; other certificates wait for their turn.
+/// The maximum number of concurrent ACME orders and renewal checks. Other certificates wait.
 pub const ACME_CONCURRENCY: usize = 16;
 
-/// How long one ACME order may take in total; then it fails and is retried.
+/// The overall timeout of one ACME order. An order that times out is retried.
 pub const ACME_ORDER_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The longest `Retry-After` that is obeyed; a longer one counts as this.
+/// The longest `Retry-After` delay that is honoured. A longer delay is reduced to this.
 pub const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// The same for the signing keys of identity providers, without which nobody can log in.
+/// The longest `Retry-After` delay that is honoured for an identity provider's signing keys, because logins fail
+/// without them.
 pub const WEB_DEFERRAL: Duration = Duration::from_secs(600);
 
-/// URLs of such keys whose `Retry-After` is remembered; others are retried at their usual interval.
+/// The maximum number of signing key URLs whose `Retry-After` is remembered. Other URLs are retried at their usual
+/// interval.
 pub const WEB_DEFERRED_URLS: usize = 1_000;
 
-/// Deployment hooks that are called at a time; the others wait.
+/// The maximum number of concurrent calls to deployment hooks. Further calls wait.
 pub const HOOK_CALLS: usize = 256;
 
-/// Characters of a certificate's failure reason that are stored; the rest is cut off.
+/// The maximum length of a certificate's stored failure reason. A longer one is truncated.
 pub const ACME_REASON_CHARS: usize = 1_000;
 
-/// How long a webhook may take to answer; beyond it, it is asked again.
+/// The timeout for a webhook's response. A call that times out is retried.
 pub const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// URLs that are told of alarms at a time; the others wait.
+/// The maximum number of concurrent alarm notifications to URLs. Further notifications wait.
 pub const ALARM_POSTS: usize = 32;
 
-/// Log streams through one controller; one more is refused.
+/// The maximum number of container log streams through one controller. Further streams are rejected.
 pub const LOG_STREAMS: usize = 256;
 
-/// Questions to agents about what tasks use, open at a time through one controller; one more is refused.
+/// The maximum number of concurrent resource usage queries to agents through one controller. Further queries are
+/// rejected.
 pub const USAGE_QUESTIONS: usize = 256;
 
-/// How long a deployment has to place its tasks before hosts without one are told to fetch its images.
+/// How long a deployment has to place its tasks before hosts without one of them prefetch its images.
 pub const PREFETCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// Deployments whose images agents were told of, by service; beyond it some may be told twice.
+/// The maximum number of services whose last prefetched deployment is remembered. Beyond it, agents may get duplicate
+/// prefetch requests.
 pub const PREFETCHES_REMEMBERED: usize = 10_000;
 
-/// Chunks waiting in one log stream; beyond it the agent waits.
+/// The maximum number of chunks buffered in one container log stream. When the buffer is full, the agent waits.
 pub const LOG_CHUNKS_IN_FLIGHT: usize = 64;
 
-/// Conduits into containers to the agents of one controller; one more is refused.
+/// The maximum number of exec streams to the agents of one controller. Further streams are rejected.
 pub const CONDUITS: usize = 256;
 
-/// Chunks of a conduit waiting in each direction; beyond it whoever sends waits.
+/// The maximum number of chunks buffered in each direction of an exec stream. When the buffer is full, the sender
+/// waits.
 pub const CONDUIT_CHUNKS_IN_FLIGHT: usize = 16;
 
-/// How long an agent may take to call back for a conduit.
+/// How long an agent may take to open the exec stream that the controller requested.
 pub const CONDUIT_CALL_BACK: Duration = Duration::from_secs(10);
 
-/// How long nothing may be typed or printed at a terminal before its command is ended; ECS's own.
+/// The idle timeout of an interactive terminal, after which its command is ended. It is the same as on ECS.
 pub const IDLE_TERMINAL: Duration = Duration::from_secs(20 * 60);
 
-/// Connections at a time that share one data channel; one more is closed.
+/// The maximum number of forwarded connections that share one Session Manager data channel. Further connections are
+/// closed.
 pub const CHANNEL_CONNECTIONS: usize = 64;
 
-/// WebSockets at a time that have not shown the token of a session; one more is closed.
+/// The maximum number of data channel WebSockets that have not yet presented a session token. Further ones are closed.
 pub const OPENING_CHANNELS: usize = 128;
 
-/// How long the token of a session is good for: the client connects at once.
+/// The lifetime of a Session Manager session's token. It can be short, because the client connects immediately.
 pub const SESSION_TOKEN_LIFE: Duration = Duration::from_secs(60);
 
-/// Of what is printed in a session, chunks on their way to the archive; what comes beyond it is not kept.
+/// The maximum number of exec output chunks queued for the log archive. Further output is left out of the transcript.
 pub const TRANSCRIPT_CHUNKS: usize = 256;
 
-/// What is kept of a session; the rest is not.
+/// The maximum size of an exec session's transcript. Later output is not stored.
 pub const TRANSCRIPT_BYTES: usize = 64 << 20;
 
-/// What of it is kept at a time.
+/// The maximum amount of exec session output that is written to the log archive in one batch.
 pub const TRANSCRIPT_BATCH_BYTES: usize = 256 << 10;
 
-/// What of a line without an end is kept as one event.
+/// The length after which an unterminated line of exec output is stored as one log event.
 pub const TRANSCRIPT_LINE_BYTES: usize = 64 << 10;
 
-/// What the archive of logs takes on the disk of one controller, in mebibytes, unless configured otherwise; beyond it the
-/// oldest events go.
+/// The default disk limit of the log archive on one controller. Beyond it, the oldest events are deleted.
 pub const LOG_ARCHIVE_MIB: u64 = 10 << 10;
 
-/// The same for the audit trail.
+/// The default disk limit of the audit trail on one controller. Beyond it, the oldest events are deleted.
 pub const AUDIT_MIB: u64 = 1 << 10;
 
-/// What the archive of logs may keep of its files in memory.
+/// The size of the log archive's in-memory cache.
 pub const ARCHIVE_CACHE_BYTES: u64 = 8 << 20;
 
-/// Writes that wait for the archive of one controller; beyond it, whoever writes waits. Each may have a mebibyte.
+/// The maximum number of writes queued for one controller's log archive, each of up to 1 MiB. Further writers wait.
 pub const ARCHIVE_WRITES: usize = 32;
 
-/// Reads of one controller's archive at a time; more wait.
+/// The maximum number of concurrent reads of one controller's log archive. Further reads wait.
 pub const ARCHIVE_READS: usize = 8;
 
-/// What one read looks at before it answers with what it has, so that a filter that finds nothing does not take for ever.
+/// The number of bytes that one archive read scans before it returns a partial result. It bounds the cost of a filter
+/// that matches nothing.
 pub const ARCHIVE_LOOKED_AT_BYTES: usize = 32 << 20;
 
-/// How long it looks, should that be over earlier.
+/// The time for which one archive read scans before it returns a partial result.
 pub const ARCHIVE_LOOKED_FOR: Duration = Duration::from_secs(1);
 
-/// Lines of the log of one container that are read from its end; more are not shown.
+/// The maximum number of lines that can be requested from the end of a container's archived log.
 pub const ARCHIVE_TAIL: u32 = 100_000;
 
-/// Log streams in one message between controllers; more come with the next.
+/// The maximum number of log streams listed in one message between controllers. Further streams come in the next
+/// message.
 pub const ARCHIVE_STREAMS_PER_LIST: usize = 5_000;
 
-/// Bytes of events that one controller copies from another at a time, and streams that are looked at for them; more come with
-/// the next page.
+/// The maximum size of one page of log events that a controller copies from another.
 pub const ARCHIVE_PAGE_BYTES: usize = 1 << 20;
-/// See above.
+/// The maximum number of log streams that are scanned for one page of copied log events.
 pub const ARCHIVE_PAGE_STREAMS: usize = 2_000;
 
-/// Copies of log events on their way to one other controller; beyond it, no copy is made there, and the write fails if that is
-/// one too many.
+/// The maximum number of log writes in flight to one other controller. Beyond it that controller is skipped, and the
+/// write fails if it then lacks a quorum.
 pub const ARCHIVE_COPIES: usize = 64;
 
-/// Proxies that have their session with one controller.
+/// The maximum number of proxy sessions on one controller.
 pub const PROXIES: usize = 5_000;
 
-/// A proxy that is silent for longer checks no targets, and draining does not wait for it. It reports every second.
+/// A proxy that has not reported for this long is assigned no health checks, and draining does not wait for it. Proxies
+/// report every second.
 pub const PROXY_SILENCE: Duration = Duration::from_secs(5);
 
-/// Proxy sessions that get their first table at the same time. The others wait.
+/// The maximum number of proxies that receive their initial routing table concurrently. Further proxies wait.
 pub const PROXY_SYNCS: usize = 16;
 
-/// How long one of them may make the others wait.
+/// How long a proxy that receives its initial routing table may hold one of the [`PROXY_SYNCS`] slots.
 pub const PROXY_SYNC_TURN: Duration = Duration::from_secs(2);
 
 /// An update of a routing table is split into messages of about this size.
 pub const ROUTE_PART_BYTES: usize = 1 << 20;
 
-/// A report of a proxy; a larger one ends the session. It has room for 40,000 checked targets, and with [`OBSERVATION_BYTES`] fits into
-/// [`PEER_MESSAGE_BYTES`].
+/// The maximum size of a proxy's report. A larger one ends the session. It has room for 40,000 checked targets, and
+/// together with [`OBSERVATION_BYTES`] fits into [`PEER_MESSAGE_BYTES`].
 pub const PROXY_REPORT_BYTES: usize = 6 << 20;
 
-/// Proxy statuses or usage samples in one call to the leader. More go into the next call.
+/// The maximum size of the proxy statuses or usage samples in one call to the leader. The rest go into the next call.
 pub const OBSERVATION_BYTES: usize = 1 << 20;
 
-/// Built-in metrics that a controller keeps, some kilobytes each in memory; new ones beyond it are dropped, with a warning.
-/// 3,000 services with a target group each and Container Insights have about 100,000.
+/// The maximum number of built-in metrics on a controller, each of which takes a few kilobytes of memory. Further
+/// metrics are dropped with a warning. 3,000 services with a target group each and Container Insights have about
+/// 100,000.
 pub const METRICS: usize = 120_000;
-/// Bytes of data points in one message to another controller; more go into the next.
+/// The maximum size of the data points in one message to another controller. The rest go into the next message.
 pub const METRIC_BATCH_BYTES: usize = 1 << 20;
-/// Custom metrics, which have their own quota; new ones beyond it are rejected.
+/// The maximum number of custom metrics, a quota separate from built-in metrics. Further ones are rejected.
 pub const CUSTOM_METRICS: usize = 60_000;
-/// Custom metrics of one namespace, likewise, so that one application leaves room for the others.
+/// The maximum number of custom metrics in one namespace, so that one application cannot use the whole quota.
 pub const METRICS_PER_NAMESPACE: usize = 50_000;
-/// A metric counts against these quotas once more for each this many bytes of its name and dimensions.
+/// A metric counts against the metric quotas one extra time for every this many bytes of its name and dimensions.
 pub const METRIC_KEY_BYTES: usize = 1_024;
 
-/// Data points that metric filters may produce between two publications, a second apart. Further ones are dropped with a warning.
+/// The maximum number of data points that metric filters may produce in one publishing interval of a second. Further
+/// ones are dropped with a warning.
 pub const FILTERED_POINTS: usize = 10_000;
-/// Metrics of one answer to a controller that copies them.
+/// The maximum number of metrics in one response to a controller that copies the metric store.
 pub const COPIED_METRICS: usize = 500;
 
-/// Actions on resources, and values of condition keys, that are evaluated for one request. A request with more is rejected.
+/// The maximum number of permission checks, and of condition key values, for one request. A request with more is
+/// rejected.
 pub const AUTHORIZATION_CHECKS: usize = 2_000;
-/// How often the credential and the rights of an open stream are checked again.
+/// The interval at which the credential and the permissions of an open stream are re-checked.
 pub const STREAM_RECHECK: Duration = Duration::from_secs(1);
-/// How long a controller waits for the current state before it rejects a credential that it does not know.
+/// How long a controller waits for an up-to-date state before it rejects an unknown credential.
 pub const UNKNOWN_CREDENTIAL: Duration = Duration::from_secs(1);
 
-/// Pages of the console that hear of changes at a time; another is told that there are too many.
+/// The maximum number of console pages that receive live updates concurrently. Further pages get HTTP 429.
 pub const CONSOLE_PAGES: usize = 1_000;
-/// What happens within this time comes to a page at once.
+/// Changes within this time are sent to a console page as one batch.
 pub const CONSOLE_BATCH: Duration = Duration::from_millis(250);
-/// How often a page to which nothing happens hears that it is live.
+/// The interval between heartbeats to a console page while nothing changes.
 pub const CONSOLE_BEAT: Duration = Duration::from_secs(3);
-/// Things of one batch that are named; beyond it the page looks at everything anew.
+/// The maximum number of changed resources listed in one batch. With more, the console page reloads everything.
 pub const CONSOLE_CHANGES: usize = 1_000;
-/// Bytes of the requests that a page has checked against its rights at once. A longer list is rejected.
+/// The maximum size of the list of requests in one permission check by the console. A longer list is rejected.
 pub const CONSOLE_PROBE_BYTES: usize = 64 << 10;
-/// How long somebody stays logged in to the console.
+/// The lifetime of a console login.
 pub const LOGIN_DURATION: Duration = Duration::from_secs(12 * 3_600);
-/// Wrong access keys that an address may try in each period; beyond it, right ones are refused as well.
+/// The number of failed console logins allowed from one address per [`LOGIN_PERIOD`]. After that, valid logins are
+/// rejected too.
 pub const LOGIN_ATTEMPTS: u32 = 10;
-/// Addresses of which that is remembered; beyond it, one is forgotten.
+/// The maximum number of addresses whose failed logins are tracked. Beyond it, one address is evicted.
 pub const LOGIN_ADDRESSES: usize = 10_000;
-/// See above.
+/// The period over which failed console logins are counted.
 pub const LOGIN_PERIOD: Duration = Duration::from_secs(60);
 
-/// Blobs that a controller sends to agents at a time. Further requests wait in order.
+/// The maximum number of blobs that a controller sends to agents concurrently. Further requests wait in order.
 pub const IMAGE_DOWNLOADS: usize = 32;
-/// The same with those that wait: 1,000 hosts with four pulls of three layers. Beyond it agents try another controller.
+/// The maximum number of active and queued blob downloads: enough for 1,000 hosts with four pulls of three layers each.
+/// Beyond it, agents try another controller.
 pub const IMAGE_DOWNLOAD_REQUESTS: usize = 12_000;
-/// After this many bytes a download yields to one that is waiting.
+/// After this many bytes, a blob download yields its slot to a waiting download.
 pub const IMAGE_SLICE_BYTES: usize = 8 << 20;
-/// The largest message of a download.
+/// The maximum message size of a blob download.
 pub const IMAGE_CHUNK_BYTES: usize = 256 << 10;
-/// A download loses its slot if its agent does not read, or its blob does not open, for this long.
+/// A blob download loses its slot if its agent does not read, or its blob does not open, for this long.
 pub const IMAGE_SLOT_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A download fails, and its agent tries another controller, if the blob store returns nothing for this long.
 pub const IMAGE_READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often an agent hears from a download that has no data to send.
+/// The interval between heartbeats to an agent while its blob download has no data to send.
 pub const IMAGE_HEARTBEAT: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! The line to a client of AWS's plugin: its WebSocket, or what another controller passes on that has it.
+//! The connection to a Session Manager client: either its WebSocket, or the frames relayed by the controller that holds
+//! the WebSocket.
 
 use std::fmt;
 use std::pin::Pin;
@@ -13,25 +14,25 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::PollSender;
 
-/// Frames in both directions. Dropping it closes it.
+/// A bidirectional stream of WebSocket frames to a Session Manager client. Dropping it closes the connection.
 pub struct Line {
     frames: BoxStream<'static, Result<Frame, Error>>,
     sink: Pin<Box<dyn Sink<Frame, Error = Error> + Send>>,
 }
 
-/// Frames on their way from one controller to another at a time; more wait, and with them whoever sends them.
+/// The maximum number of frames buffered between two controllers. When the buffer is full, the sender waits.
 const FRAMES_IN_FLIGHT: usize = 16;
 
 // === impl Line ===
 
 impl Line {
-    /// The line that a WebSocket is.
+    /// Wraps a WebSocket.
     pub(crate) fn of_socket(socket: WebSocket) -> Self {
         let (sink, frames) = socket.split();
         Self { frames: frames.boxed(), sink: Box::pin(sink) }
     }
 
-    /// A line on which these frames come; and those that are sent on it.
+    /// Creates a connection that receives `frames`. Also returns the stream of the frames that are sent on it.
     pub(crate) fn of_frames(
         frames: impl Stream<Item = Frame> + Send + 'static,
     ) -> (Self, impl Stream<Item = Frame> + Send + 'static) {
@@ -40,17 +41,17 @@ impl Line {
         (Self { frames: frames.map(Ok).boxed(), sink: Box::pin(sink) }, ReceiverStream::new(sent))
     }
 
-    /// What comes next. Cancel-safe: a frame that is half-read stays in the line.
+    /// Receives the next frame. Cancel-safe: a partly read frame stays buffered.
     pub(crate) async fn recv(&mut self) -> Option<Result<Frame, Error>> {
         self.frames.next().await
     }
 
-    /// Sends a frame.
     pub(crate) async fn send(&mut self, frame: Frame) -> Result<(), Error> {
         self.sink.send(frame).await
     }
 
-    /// What comes on it, as controllers tell it to each other, and where the answers go.
+    /// Splits the connection for relaying to another controller: into its incoming frames as peer messages, and a sink
+    /// for the replies.
     pub(crate) fn pass_on(
         self,
     ) -> (impl Stream<Item = pb::ChannelFrame> + Send + 'static, impl Sink<Frame, Error = Error> + Send) {
@@ -65,7 +66,7 @@ impl fmt::Debug for Line {
     }
 }
 
-/// A frame for another controller; none that only matters to the connection itself.
+/// Converts a WebSocket frame into a peer message. Returns `None` for text and close frames, which are not relayed.
 pub(crate) fn to_message(frame: Frame) -> Option<pb::ChannelFrame> {
     let frame = match frame {
         Frame::Binary(bytes) => Passed::Binary(bytes.into()),
@@ -76,7 +77,7 @@ pub(crate) fn to_message(frame: Frame) -> Option<pb::ChannelFrame> {
     Some(pb::ChannelFrame { frame: Some(frame), ..pb::ChannelFrame::default() })
 }
 
-/// What [`to_message`] made.
+/// Converts a peer message back into a WebSocket frame. It is the inverse of [`to_message`].
 pub(crate) fn from_message(message: pb::ChannelFrame) -> Option<Frame> {
     Some(match message.frame? {
         Passed::Binary(bytes) => Frame::Binary(bytes.into()),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::WEB_TIMEOUT;
 
-// The flags of the SMTP server. A doc comment would replace the description of the program.
+// The flags of the SMTP server. This is not a doc comment, because clap would use that as the binary's description.
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "smtp")]
 pub(crate) struct Args {
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     smtp_ca: Option<PathBuf>,
 }
 
-/// The SMTP server. Each setting is the flag of the same name after `--smtp-`.
+/// The settings of the SMTP server. Each field corresponds to the `--smtp-*` flag of the same name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
@@ -43,11 +43,11 @@ pub struct Config {
     ca: Option<PathBuf>,
 }
 
-/// One email in plain text.
+/// A plain-text email.
 pub(crate) struct Mail<'a> {
-    /// The same for every attempt, so that mail clients can drop duplicates.
+    /// The message id. It is the same for every delivery attempt, so that mail clients can drop duplicates.
     pub(crate) id: &'a str,
-    /// Replaces the name in the sender's address, unless it is empty.
+    /// The display name of the sender. If empty, the name in the configured address is used.
     pub(crate) sender_name: &'a str,
     pub(crate) to: &'a str,
     pub(crate) subject: &'a str,
@@ -63,7 +63,7 @@ pub(crate) enum Error {
     Settings(String),
     #[error("cannot compose the email: {0}")]
     Message(String),
-    /// lettre's text already includes its cause.
+    /// Not marked as a `source`, because lettre's message already includes its cause.
     #[error("the SMTP server did not accept the email: {0}")]
     Smtp(lettre::transport::smtp::Error),
     #[error("the SMTP server did not respond within {WEB_TIMEOUT:?}")]
@@ -86,7 +86,7 @@ struct Login {
 // === impl Args ===
 
 impl Args {
-    /// These flags over what a file said.
+    /// Overrides the settings from the file with these flags.
     pub(crate) fn over(self, file: Config) -> Config {
         Config {
             url: self.smtp_url.or(file.url),
@@ -100,7 +100,7 @@ impl Args {
 // === impl Config ===
 
 impl Config {
-    /// Everything that is wrong with the settings.
+    /// Validates the SMTP settings, and returns a message for each error.
     pub(crate) fn mistakes(&self) -> Vec<String> {
         if self.url.is_none() {
             let has_others = self.from.is_some() || self.credentials.is_some() || self.ca.is_some();
@@ -110,7 +110,7 @@ impl Config {
         errors.into_iter().flatten().map(|error| error.to_string()).collect()
     }
 
-    /// Hands an email to the server.
+    /// Sends an email through the SMTP server.
     pub(crate) async fn send(&self, mail: Mail<'_>) -> Result<(), Error> {
         let transport = self.transport()?;
         let sending = Box::pin(transport.send(self.compose(mail)?));
@@ -157,7 +157,7 @@ impl Config {
         };
         let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host).port(port).tls(tls);
         if let Some(path) = &self.credentials {
-            // The parser's error could quote the password.
+            // Discard the parser's error, because it could quote the password.
             let login: Login = serde_json::from_slice(&read(path)?).map_err(|_| {
                 Error::Settings(format!("{} must be JSON with \"username\" and \"password\"", path.display()))
             })?;
@@ -179,7 +179,8 @@ impl Config {
 // === impl Error ===
 
 impl Error {
-    /// Whether a later attempt may succeed. Missing or wrong settings can be corrected meanwhile.
+    /// Returns whether a retry may succeed. That includes missing or wrong settings, which the operator can correct
+    /// meanwhile.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::NotConfigured | Self::Settings(_) | Self::Timeout => true,
@@ -193,7 +194,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|error| Error::Settings(format!("cannot read {}: {error}", path.display())))
 }
 
-/// The encryption, host and port of a URL.
+/// Parses an SMTP URL into its encryption mode, host and port.
 fn server(url: &str) -> Option<(Encryption, String, u16)> {
     let uri = url.parse::<Uri>().ok().filter(|uri| !url.contains(['@', '?']) && uri.path().len() <= 1)?;
     let (encryption, default_port) = match uri.scheme_str()? {

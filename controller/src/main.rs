@@ -1,4 +1,4 @@
-//! `berth-controller`: arguments, configuration, telemetry, and then [`berth_controller::run`].
+//! The `berth-controller` binary: parses the configuration, sets up telemetry, and calls [`berth_controller::run`].
 
 use std::process::ExitCode;
 

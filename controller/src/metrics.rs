@@ -1,4 +1,4 @@
-//! What `/metrics` says of the state and the sessions; consensus and the API register their own.
+//! The Prometheus gauges of the state and the agent sessions. Raft and the API register their metrics separately.
 
 use berth_model::ecs::task::TaskStatus;
 use berth_model::ecs::view::task_count::{self, Tally};
@@ -15,12 +15,12 @@ use crate::store::logs::Disk;
 
 pub(crate) mod reconcilers;
 
-/// Counted when somebody asks: the view is there anyway.
+/// Computes the gauges from the current view on each scrape.
 #[derive(Debug)]
 struct StateCollector {
     feed: Feed,
     sessions: LiveSessions,
-    /// None in a simulation.
+    /// The log archive on this controller's disk. `None` in a simulation.
     disk: Option<Disk>,
     audit: Option<Disk>,
 }

@@ -1,50 +1,48 @@
-//! Remote write 1.0, in which those who speak Prometheus send each other samples: a message packed with snappy.
-//! Source: Prometheus documentation, "Prometheus Remote-Write 1.0 specification".
+//! The messages of Prometheus remote write 1.0: samples in protobuf, compressed with snappy. Source: Prometheus
+//! documentation, "Prometheus Remote-Write 1.0 specification".
 
 use prost::Message;
 
-/// Samples of any number of series.
+/// A remote write request, with the samples of any number of time series.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WriteRequest {
-    /// Each has its samples.
     #[prost(message, repeated, tag = "1")]
     pub(crate) series: Vec<Series>,
 }
 
-/// Samples that have all labels in common.
+/// A time series: the samples that have the same set of labels.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Series {
-    /// By name.
+    /// The labels, sorted by name.
     #[prost(message, repeated, tag = "1")]
     pub(crate) labels: Vec<Label>,
-    /// By time.
+    /// The samples, sorted by time.
     #[prost(message, repeated, tag = "2")]
     pub(crate) samples: Vec<Sample>,
 }
 
-/// One of the texts by which series are told apart. The name of the metric is `__name__`.
+/// A label that identifies a time series. The label `__name__` holds the name of the metric.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub(crate) struct Label {
-    /// Which.
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    /// Never empty.
+    /// The label's value. Never empty.
     #[prost(string, tag = "2")]
     pub(crate) value: String,
 }
 
-/// A figure and its time.
+/// A value and its timestamp.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Sample {
-    /// NaN where a series ends.
+    /// The sample's value. NaN marks the end of a series.
     #[prost(double, tag = "1")]
     pub(crate) value: f64,
-    /// Milliseconds since 1970.
+    /// The Unix time in milliseconds.
     #[prost(int64, tag = "2")]
     pub(crate) at_ms: i64,
 }
 
-/// Why a message cannot be read.
+/// The reason why a remote write request cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unreadable {
     #[error("invalid snappy compression: {0}")]
@@ -64,13 +62,13 @@ pub(crate) const NAME: &str = "__name__";
 // === impl WriteRequest ===
 
 impl WriteRequest {
-    /// As it is sent.
+    /// Encodes the request as snappy-compressed protobuf.
     pub(crate) fn pack(&self) -> Vec<u8> {
         let packed = snap::raw::Encoder::new().compress_vec(&self.encode_to_vec());
         packed.expect("a message is smaller than 4 GiB")
     }
 
-    /// What was packed into these bytes, if that is not larger than a limit.
+    /// Decompresses and decodes a request. Fails if its decompressed size exceeds `limit`.
     pub(crate) fn unpack(bytes: &[u8], limit: usize) -> Result<Self, Unreadable> {
         if snap::raw::decompress_len(bytes)? > limit {
             return Err(Unreadable::TooLarge(limit));

@@ -1,11 +1,11 @@
-//! The one door for writes: a command goes in, what became of it comes out.
+//! The single entry point for writes: proposes a command and returns its outcome.
 //!
-//! On the leader a command goes straight into the log. Any other controller passes it on to the leader and answers
-//! when its own state has it, so whoever was told of a write finds it here.
+//! On the leader, a command goes straight into the log. Any other controller forwards it to the leader and responds
+//! once it has applied the command itself, so clients read their own writes.
 //!
-//! A proposal is made again only when it is certain that no log took it: the leader said so, or it could not even be
-//! connected to. Otherwise, and when the time is over, the outcome is **unknown**: it may have been applied, or be
-//! applied later. It is never taken back, because it cannot be.
+//! A proposal is retried only if it is certain that no log accepted it: the leader reported that, or the connection to
+//! it could not be opened. Otherwise, and after a timeout, the outcome is **unknown**: the command may have been
+//! applied, or may be applied later. A proposal cannot be withdrawn.
 
 use std::time::Duration;
 
@@ -28,36 +28,36 @@ pub struct Proposer {
     consensus: Consensus,
 }
 
-/// Why a command was not carried out, or is not known to have been.
+/// The reason why a command was not applied, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was looked at and refused. A normal answer.
+    /// The state machine rejected the command. This is a normal result.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// It may have been carried out, or be carried out later, or never.
+    /// The command may have been applied, may be applied later, or may never be.
     #[error("the outcome is unknown: the request timed out")]
     Unknown,
-    /// It was not proposed: there was no leader to take it before the time was over.
+    /// The command was not proposed, because there was no leader before the deadline.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// It was not proposed: too many proposals are under way.
+    /// The command was not proposed, because too many proposals are in progress.
     #[error("too many proposals are in progress")]
     Overloaded,
-    /// It was not proposed: a controller may not understand it.
+    /// The command was not proposed, because a controller with an older version might not understand it.
     #[error("some controllers run an older version that does not support this feature")]
     TooNew,
-    /// It was not proposed: the only controller has no room for it in this directory.
+    /// The command was not proposed, because the only controller has no space left in this directory.
     #[error("the controller's disk is full: free some space for {0}")]
     DiskFull(String),
-    /// It was not proposed: it is too large.
+    /// The command was not proposed, because it is too large.
     #[error("the command is {bytes} bytes; the limit is {PROPOSAL_BYTES}")]
     TooLarge {
-        /// Its encoded size.
+        /// The encoded size of the command.
         bytes: usize,
     },
 }
 
-/// Between two attempts, unless the leadership changes before.
+/// The backoff between attempts to propose. A change of leadership ends the wait early.
 const RETRY_BASE: Duration = Duration::from_millis(10);
 const RETRY_CAP: Duration = Duration::from_millis(200);
 
@@ -68,8 +68,8 @@ impl Proposer {
         Self { consensus }
     }
 
-    /// Proposes a command and waits for what becomes of it, as long as is configured. Dropping the future leaves the
-    /// outcome unknown, like a deadline that passes.
+    /// Proposes a command and waits for its outcome, up to the configured timeout. Dropping the future leaves the
+    /// outcome unknown, as a timeout does.
     pub async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError> {
         let deadline = Instant::now() + self.consensus.config().propose_timeout.get();
         self.propose_until(command, deadline).await
@@ -83,7 +83,8 @@ impl Proposer {
     ) -> Result<(Revision, Outcome), ProposeError> {
         let envelope = self.seal(command)?;
         let (revision, reply) = self.attempt_until(envelope, deadline).await?;
-        // The outcome is known; if this controller is slow to see it, the answer does not wait for ever.
+        // Wait until this controller has applied the command. The outcome is already known, so respond at the deadline
+        // regardless.
         let seen = tokio::time::timeout_at(deadline, self.consensus.feed().wait_for_revision(revision)).await;
         if !matches!(seen, Ok(Ok(_))) {
             debug!(revision, "responding before this controller has applied the revision");
@@ -91,7 +92,7 @@ impl Proposer {
         Ok((revision, reply?))
     }
 
-    /// Proposes a command once, on a condition. If that does not hold, it fails as if there were no leader.
+    /// Proposes a command once, if `condition` holds. Otherwise it fails with [`ProposeError::NoLeader`].
     pub(crate) async fn propose_if(
         &self,
         condition: Condition,
@@ -111,12 +112,12 @@ impl Proposer {
         }
     }
 
-    /// The time that the next command would be stamped with.
+    /// Returns the current cluster time, with which the next command would be stamped.
     pub(crate) fn now(&self) -> Timestamp {
         self.consensus.now()
     }
 
-    /// The time by which things are deleted for their age. It lags behind [`Self::now`] after a jump of the clock.
+    /// Returns the time that retention periods are measured against. It lags behind [`Self::now`] after a clock jump.
     pub(crate) fn expiry_time(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.consensus.expiry_clock().unix_ms())
     }
@@ -133,7 +134,7 @@ impl Proposer {
         if let Some(directory) = self.consensus.full_disk(bytes.len()) {
             return Err(ProposeError::DiskFull(directory.display().to_string()));
         }
-        // It stays in memory with the log, without what it was given to grow.
+        // Drop the buffer's spare capacity, because the bytes stay in memory with the log.
         Ok(bytes.into_boxed_slice().into())
     }
 
@@ -180,22 +181,22 @@ impl Proposer {
     }
 }
 
-/// Returns when the leadership changed, or at `until`.
+/// Waits until the leadership changes, or until `until`.
 async fn wait_for_change(leadership: &mut watch::Receiver<Leadership>, until: Instant) {
     let changed = async {
         if leadership.changed().await.is_err() {
-            // This controller is stopping: nothing will change any more.
+            // This controller is stopping, so the leadership cannot change again.
             std::future::pending::<()>().await;
         }
     };
-    // Both ends mean the same: look again.
+    // After either a change or a timeout, the caller checks the leadership again.
     drop(tokio::time::timeout_at(until, changed).await);
 }
 
 // === impl Consensus ===
 
 impl Consensus {
-    /// The door for writes.
+    /// Returns a handle for proposing commands.
     pub fn proposer(&self) -> Proposer {
         Proposer::new(self.clone())
     }

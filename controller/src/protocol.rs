@@ -1,12 +1,12 @@
-//! The API as AWS serves it, for clients that were written for AWS.
+//! The AWS-compatible HTTP endpoint, for unmodified AWS clients.
 //!
 //! ```text
 //! HTTP/1.1 ► key ► body (limit) ► signature ► unpack ► codec: read ► the API's routes, in-process ► codec: write
 //! ```
 //!
-//! Every controller serves it on a port of its own. Handlers, authorisation, limits and traces are those of the gRPC
-//! wire: the message goes through [`crate::api`]'s routes with its principal already in it. What is here knows how a
-//! request is signed, named and spelled, and nothing of what it means.
+//! Every controller serves it on a separate port. It shares handlers, authorisation, limits and traces with gRPC: each
+//! request goes through [`crate::api`]'s routes with its principal already attached. This module deals only with how
+//! requests are signed, routed and encoded, and not with their meaning.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ use crate::limits::{BODIES_BYTES, STRANGERS_BYTES};
 use crate::region::{Chosen, Regions};
 use crate::services::definition::AwsService;
 
-/// What the endpoint is made of.
+/// The state that the handlers of the AWS endpoint share.
 pub struct Endpoint {
     routes: Routes,
     authenticator: Arc<Authenticator>,
@@ -85,16 +85,17 @@ pub struct Endpoint {
 /// Whether the endpoint is served over TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// It is not.
+    /// Plain HTTP.
     Plain,
-    /// It is.
+    /// HTTPS.
     Tls,
 }
 
 // === impl Endpoint ===
 
 impl Endpoint {
-    /// An endpoint in front of `routes`, which are those of `api`. Data channels live no longer than `shutdown`.
+    /// Creates an endpoint that forwards calls to `routes`, the routes of `api`. Session Manager data channels end on
+    /// `shutdown`.
     pub fn new(
         api: &Api,
         routes: Routes,
@@ -136,7 +137,8 @@ impl Endpoint {
         }
     }
 
-    /// What to serve. `beside` adds the other routes of the port. S3 comes before all, because a key can be any path.
+    /// Builds the endpoint's routes. `beside` adds the other routes of the same port. S3 requests are intercepted
+    /// first, because an object key can be any path.
     pub fn into_routes(self, beside: impl FnOnce(Routes) -> Routes) -> Routes {
         let channels =
             Router::new().route(channel::PATH, any(channel::connect)).with_state(Arc::clone(&self.channels));
@@ -152,10 +154,10 @@ impl Endpoint {
         Routes::from(router.layer(from_fn_with_state(endpoint, s3::intercept)))
     }
 
-    /// Where the caller found this endpoint, for what it is to open next.
+    /// Returns the WebSocket base URL at which the caller reached this endpoint, for the stream URLs of its sessions.
     fn door(&self, headers: &HeaderMap) -> Door {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        // Whoever stands before it and ends TLS says so.
+        // A reverse proxy that terminates TLS sets this header.
         let scheme = if text("x-forwarded-proto") == Some("https") { "wss" } else { self.scheme };
         text("host").map_or_else(Door::default, |host| Door(format!("{scheme}://{host}")))
     }
@@ -165,7 +167,7 @@ impl Endpoint {
         if !request.headers.contains_key(http::header::AUTHORIZATION) && !codec.is_signed() {
             return self.answer_stranger(codec, &request, body, id).await;
         }
-        // Nothing is kept for somebody who names no key of ours.
+        // Look up the access key first, so that no body is buffered for an unknown key.
         let (authorization, held) = match self.held(&request.headers).await {
             Ok(known) => known,
             Err(fault) => {
@@ -191,7 +193,7 @@ impl Endpoint {
         codec.answer(service, operation, &answer.map_err(known)?, id)
     }
 
-    /// Answers somebody who has no key, if he asks for something that needs none.
+    /// Serves an unsigned request, if its operation needs no authentication.
     async fn answer_stranger(
         &self,
         codec: Codec,
@@ -209,7 +211,8 @@ impl Endpoint {
         codec.answer(service, operation, &answer?, id)
     }
 
-    /// The region that the request is signed for. Refuses one that is not served, and another service.
+    /// Returns the region in the request's signature. Rejects a region that is not served, and a signature for the
+    /// wrong service.
     fn region(&self, signed: &Authorization<'_>, service: &AwsService) -> Result<Chosen, Refusal> {
         if signed.service != service.signing_name {
             let text = format!("Credential should be scoped to correct service: '{}'.", service.signing_name);
@@ -224,7 +227,7 @@ impl Endpoint {
         })
     }
 
-    /// The key that a request says it is signed with.
+    /// Parses the `Authorization` header and looks up its access key. The signature is not verified yet.
     async fn held<'a>(&self, headers: &'a HeaderMap) -> Result<(Authorization<'a>, Held), Fault> {
         let authorization = Authorization::of(headers)?;
         let token = headers.get(SESSION_TOKEN).map(|token| token.to_str());
@@ -236,7 +239,7 @@ impl Endpoint {
     }
 }
 
-/// AWS's own words for keys that nobody knows.
+/// Converts an authentication error into a fault, with AWS's wording for unknown keys and expired sessions.
 fn not_held(error: Error) -> Fault {
     match error {
         Error::Unauthenticated(Unauthenticated::UnknownKey(_)) => Refusal::Unrecognized.into(),

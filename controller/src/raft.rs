@@ -1,47 +1,47 @@
-//! Consensus: how the controllers agree on one order of commands, and what of it is kept on disk.
+//! Raft consensus: how the controllers agree on one order of commands, and which data they store on disk.
 //!
-//! # What do we store?
+//! # Stored data
 //!
-//! The state itself lives in memory. It is the result of applying the log, so what has to survive is the log, what
-//! this controller promised about it, and now and then a snapshot that lets the log be cut short.
+//! The state itself lives in memory and is the result of applying the log. The durable data is therefore the log, this
+//! controller's vote, and a periodic snapshot that allows the log to be compacted.
 //!
-//! | What | Where | Why it must survive | When it is flushed |
+//! | Data | Location | Why it must be durable | When it is flushed |
 //! |---|---|---|---|
-//! | **log entries** | sled, tree `log` | An entry that this controller acknowledged counts towards the majority that committed it. Losing one can lose a write that a client was told about. | before a follower acknowledges the entry, and before the leader commits it ([`overlap`]); entries that arrive during one flush share the next |
-//! | **vote** | sled, tree `state` | Voting twice in one term makes two leaders. | before the vote is answered |
-//! | **cut** (last purged entry) | sled, tree `state` | Without it a log that begins late looks like a log with a hole. | before the first entry is deleted |
-//! | **committed** (a hint) | sled, tree `state` | It need not: after a start the leader tells it again. With it a restarted controller replays the log before it serves. | never on its own, along with the next flush |
-//! | what sled may lack of all this | the file `journal` beside sled's | What was flushed last is only there. | at every flush; see [`log_store`] |
-//! | **snapshots** | files in `snapshots/` | The entries that a snapshot stands for are deleted. | synced and renamed before openraft hears of it |
-//! | **controller id** | sled, tree `identity` | The others know this controller's promises by it. | before the first start goes on |
-//! | how far the log came | the file `synced` | Bytes that went bad look like an end. See [`log_store`]. | within a second |
-//! | whose data it is, who the others are | the file `standing.json` | For the moment before consensus, see [`entrance`]. | when it changes |
+//! | **log entries** | sled, tree `log` | An entry that this controller acknowledged counts towards the quorum that committed it. Losing one can lose an acknowledged write. | before a follower acknowledges the entry, and before the leader commits it ([`overlap`]); entries that arrive during one flush share the next |
+//! | **vote** | sled, tree `state` | Voting twice in one term can elect two leaders. | before the response to the vote request |
+//! | **cut** (last purged entry) | sled, tree `state` | Without it, a compacted log looks like a log with a gap. | before the first entry is deleted |
+//! | **committed** (a hint) | sled, tree `state` | It need not be: the leader resends it after a restart. It lets a restarted controller replay the log before it serves requests. | only along with the next flush |
+//! | changes that sled has not synced yet | the file `journal`, next to sled's files | The most recently flushed changes are durable only there. | at every flush; see [`log_store`] |
+//! | **snapshots** | files in `snapshots/` | The entries that a snapshot covers are deleted. | synced and renamed before openraft is notified |
+//! | **controller id** | sled, tree `identity` | Other controllers attribute this controller's votes and acknowledgements to it. | before the first startup continues |
+//! | the synced end of the log | the file `synced` | Corrupt bytes look like the end of the log. See [`log_store`]. | within a second |
+//! | the data's owner, and the other controllers | the file `standing.json` | The startup check needs them before Raft runs, see [`entrance`]. | when it changes |
 //!
-//! The rest is derived or can be asked for again: the membership is in the log and in snapshots, the leases of
-//! instances are in the leader's memory only ("liveness never enters the log").
+//! Everything else is derived or can be requested again: the membership is in the log and in snapshots, and the leases
+//! of container instances are only in the leader's memory ("liveness never enters the log").
 //!
 //! # What "flushed" means
 //!
-//! A flush is one write to the journal and one `fdatasync` of it. It happens in one place, the [log writer](log_store),
-//! which owns every write and answers in the order of arrival. sled gets each change too, and is synced when the journal is
-//! full ([`disk::Disk::sync`]): its own `flush()` survives a killed process but not a lost machine, so an `fdatasync` of its
-//! `db` file follows. After a failed flush nobody knows what is on the device, so nothing is ever acknowledged again:
-//! openraft stops, and with it the process.
+//! A flush is one write to the journal and one `fdatasync` of it. Only the [log writer](log_store) flushes. It performs
+//! every write and acknowledges writes in order of arrival. Each change also goes to sled, which is synced when the
+//! journal is full ([`disk::Disk::sync`]). sled's own `flush()` survives a killed process but not a machine crash, so
+//! an `fdatasync` of its `db` file follows. After a failed flush the contents of the device are unknown, so nothing is
+//! acknowledged any more: openraft stops, and the process exits.
 //!
-//! Two habits keep sled within its bounds. Values stay small, because sled puts a page of more than 128 KiB into a
-//! file of its own which it never syncs: entries are cut into [parts](log_store). And only the log, the vote and the
-//! id are in sled at all; snapshots are files, see [`snapshot_store`].
+//! Two rules keep sled within its limits. Values stay small, because sled stores a page of more than 128 KiB in a
+//! separate file that it never syncs, so entries are split into [parts](log_store). And sled holds only the log, the
+//! vote and the id; snapshots are files, see [`snapshot_store`].
 //!
-//! # Who does what
+//! # Modules
 //!
-//! [`consensus::Consensus`] is the handle that the rest of the controller holds. Writes come in through
-//! [`crate::proposer::Proposer`] and nowhere else, and go through [`submit`], which puts what arrives together into
-//! one log entry. Entries are applied by the [`state_machine`], which publishes views and changes to
-//! [`crate::feed::Feed`]. [`read_index`] makes reads linearizable and [`basis`] writes, [`membership`] changes who takes part,
-//! [`network`] and [`service`] are the two ends of the wire between controllers.
+//! [`consensus::Consensus`] is the handle that the rest of the controller holds. All writes enter through
+//! [`crate::proposer::Proposer`] and go through [`submit`], which batches concurrent commands into one log entry. The
+//! [`state_machine`] applies entries, and publishes views and changes to [`crate::feed::Feed`]. [`read_index`] makes
+//! reads linearizable, and [`basis`] does so for writes. [`membership`] adds and removes controllers. [`network`] and
+//! [`service`] are the client and the server side of the RPCs between controllers.
 //!
-//! The index of a log entry is the **revision** of the state it leads to. An entry may hold several commands: all of
-//! them have its revision, and no view is ever published between two of them.
+//! The index of a log entry is the **revision** of the state that results from it. An entry may hold several commands.
+//! They all have its revision, and no view is published between two of them.
 
 #![allow(clippy::result_large_err, reason = "openraft's own error types are large, and rare")]
 
@@ -113,7 +113,7 @@ openraft::declare_raft_types!(
         SnapshotData = SnapshotIo,
 );
 
-/// An entry of the log.
+/// A Raft log entry.
 type Entry = openraft::Entry<TypeConfig>;
 type LogId = openraft::LogId<ControllerId>;
 type Vote = openraft::Vote<ControllerId>;
@@ -123,7 +123,7 @@ type StorageError = openraft::StorageError<ControllerId>;
 type StoredMembership = openraft::StoredMembership<ControllerId, openraft::BasicNode>;
 type OpenRaft = openraft::Raft<TypeConfig>;
 
-/// Any bytes as the journal of the log. Asked by a target of `fuzz/`.
+/// Reads arbitrary bytes as the journal of the Raft log. A fuzz target in `fuzz/` calls this.
 #[cfg(fuzzing)]
 pub fn fuzz(bytes: &[u8], generation: u64) {
     log_store::fuzz(bytes, generation);

@@ -1,7 +1,7 @@
-//! Runs the leader's reconcilers. Each service lists its own in its definition.
+//! Runs the leader's reconcilers. Each service lists its reconcilers in its definition.
 //!
-//! A round takes the newest view, asks the planner, proposes what it answers, and waits until that is applied; the
-//! next round sees it. Nothing here knows why a key was woken.
+//! A round takes the newest view, calls the planner, proposes the planned commands, and waits until they are applied,
+//! so that the next round sees them. A round is not given the reason why its key was woken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,68 +26,68 @@ use crate::feed::Changes;
 use crate::proposer::{ProposeError, Proposer};
 use crate::store::metrics::OfRegion;
 
-/// How soon to look again after a proposal that did not get through.
+/// The delay before the next round after a proposal has failed.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// For each instance of a region that counts as connected: how long nobody vouched for it; and those lost that are heard
+/// Returns how long each connected instance of a region has had no heartbeat, and the lost instances that have one
 /// again.
 pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<InstanceId>) + Send + Sync>;
 
 /// Plans the target health of a region from the reports of its proxies.
 pub type Sight = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
 
-/// The proxies of a region that can have addresses now; nothing as long as some may not have been heard.
+/// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
 pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::Live>> + Send + Sync>;
 
-/// The last minutes of a service that scales by itself.
+/// Returns the recent load samples of a service that has auto scaling.
 pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Send + Sync>;
 
-/// The last minutes of an Auto Scaling group that has a target tracking policy.
+/// Returns the recent load samples of an Auto Scaling group that has a target tracking policy.
 pub type GroupLoads = Arc<dyn Fn(&State, &str, Timestamp) -> Vec<Sample> + Send + Sync>;
 
-/// The metrics of a region.
+/// Returns the metrics of a region.
 pub type Measured = Arc<dyn Fn(&State) -> OfRegion + Send + Sync>;
 
-/// What every round needs.
+/// The dependencies of every reconciler round.
 #[derive(Clone)]
 pub struct Context {
-    /// The newest view.
+    /// Returns the newest view of the state.
     pub view: Arc<dyn Fn() -> View + Send + Sync>,
-    /// The one write door.
+    /// Proposes commands, which is the only way to change the state.
     pub proposer: Proposer,
-    /// Seeds for ids.
+    /// The source of random seeds for ids.
     pub entropy: Entropy,
-    /// What operators set.
+    /// The planning settings that operators configure.
     pub policy: Policy,
-    /// Who is silent.
+    /// Reports which instances have stopped sending heartbeats.
     pub liveness: Liveness,
-    /// How targets of load balancers are.
+    /// Plans the health of load balancer targets.
     pub sight: Sight,
-    /// Who can have their addresses.
+    /// Lists the proxies that can hold the virtual IPs of load balancers.
     pub holders: Holders,
-    /// How busy services are.
+    /// Returns the recent load of an ECS service.
     pub loads: Loads,
-    /// How busy groups are.
+    /// Returns the recent load of an Auto Scaling group.
     pub group_loads: GroupLoads,
-    /// What was measured.
+    /// Returns the stored metrics of a region.
     pub measured: Measured,
 }
 
-/// A key, and in which region it is: a planner sees one region.
+/// A reconciler key together with its region, because a planner sees only one region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct At<K> {
-    /// `None` is the deployment's own.
+    /// `None` means the installation's home region.
     pub(crate) region: Option<Region>,
     pub(crate) key: K,
 }
 
-/// The one key of a reconciler that looks at everything of a region in each round.
+/// The only key of a reconciler that checks a whole region in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Everything;
 
 /// The running reconcilers of a service. Each also runs at its own interval, so wake-ups are optional.
 pub(crate) trait Group: std::fmt::Debug + Send + Sync {
-    /// The latest status of each reconciler.
+    /// Returns the latest status of each reconciler.
     fn statuses(&self) -> Vec<Status>;
 
     /// Wakes the keys that a change in this region affects.
@@ -96,7 +96,7 @@ pub(crate) trait Group: std::fmt::Debug + Send + Sync {
     /// Wakes all keys, because changes were missed.
     fn wake_all(&self) {}
 
-    /// Notes that there is a new view. Many commands produce no [`Change`].
+    /// Notifies the reconcilers of a new view. Many commands produce no [`Change`].
     fn view_changed(&self) {}
 }
 
@@ -110,7 +110,8 @@ pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 // === impl Context ===
 
 impl Context {
-    /// Runs a planner that deletes things for their age. It gets expiry time, and its wake-up is converted to cluster time.
+    /// Runs a planner of age-based deletions. The planner is given expiry time, and its wake-up time is converted back
+    /// to cluster time.
     pub(crate) fn expire(&self, plan: impl FnOnce(Timestamp) -> Plan) -> Plan {
         let (expiry, now) = (self.proposer.expiry_time(), self.proposer.now());
         let plan = plan(expiry);
@@ -125,7 +126,7 @@ impl Reconcilers {
         Self(groups.collect())
     }
 
-    /// Notes that there is a new view.
+    /// Notifies all reconcilers of a new view.
     pub fn view_changed(&self) {
         self.0.iter().for_each(|group| group.view_changed());
     }
@@ -143,7 +144,7 @@ impl Reconcilers {
         self.0.iter().for_each(|group| group.wake_all());
     }
 
-    /// The latest status of each reconciler.
+    /// Returns the latest status of each reconciler.
     pub fn statuses(&self) -> Vec<Status> {
         self.0.iter().flat_map(|group| group.statuses()).collect()
     }
@@ -192,8 +193,8 @@ pub(crate) fn row<K: berth_process::reconcile::Key>(
     Row::new(name, resync, keys, move |key| round(context.clone(), Arc::clone(&planning), key, plan))
 }
 
-/// Marks a key while its planner runs. A planner that hangs cannot be cancelled, so the mark outlives the round, and keeps
-/// retries from taking more threads.
+/// Marks a key while its planner runs. A hanging planner cannot be cancelled, so the mark outlives the round and stops
+/// retries from occupying more threads.
 struct Planning<K: Ord>(Arc<Mutex<BTreeSet<K>>>, K);
 
 impl<K: Ord> Drop for Planning<K> {
@@ -202,7 +203,7 @@ impl<K: Ord> Drop for Planning<K> {
     }
 }
 
-/// One round of one key.
+/// Runs one reconciler round for `key`: plans on the newest view and proposes the commands.
 async fn round<K: berth_process::reconcile::Key>(
     context: Context,
     planning: Arc<Mutex<BTreeSet<At<K>>>>,
@@ -214,7 +215,7 @@ async fn round<K: berth_process::reconcile::Key>(
     }
     let (mark, shared) = (Planning(planning, key.clone()), context.clone());
     let (plan, view, now) = compute::run(move || {
-        // Read after the wait for a thread, so that the plan is for the newest state.
+        // Read the view after waiting for a thread, so that the plan uses the newest state.
         let (mark, now) = (mark, shared.proposer.now());
         let view = (shared.view)().in_region(mark.1.region.as_ref());
         (plan(&shared, &view, &mark.1.key, now), view, now)
@@ -236,17 +237,17 @@ async fn round<K: berth_process::reconcile::Key>(
     }
 }
 
-/// What became of a plan's commands.
+/// The result of proposing the commands of a plan.
 enum Carried {
-    /// The state is another now: look again.
+    /// The state has changed, so another round is needed.
     Applied,
-    /// Nothing changed: looking again would give the same plan.
+    /// The state has not changed, so another round would produce the same plan.
     Unchanged,
-    /// One did not get through.
+    /// A proposal failed with this error.
     Failed(String),
 }
 
-/// Proposes commands in their order and waits for all of them.
+/// Proposes the commands in order and waits for all results.
 async fn carry_out(proposer: &Proposer, commands: Vec<Command>) -> Carried {
     let replies = join_all(commands.into_iter().map(|command| proposer.propose(command))).await;
     let mut changed = false;
@@ -254,7 +255,7 @@ async fn carry_out(proposer: &Proposer, commands: Vec<Command>) -> Carried {
         match reply {
             Ok((_, Applied::Unchanged)) => {}
             Ok((_, Applied::Applied | Applied::Started { .. })) => changed = true,
-            // Somebody changed what is wanted meanwhile: the next round plans for that.
+            // The desired state changed after planning. The next round plans on the new state.
             Err(ProposeError::Rejected(rejection)) => {
                 tracing::debug!(%rejection, "a planned command was rejected");
                 changed = true;

@@ -1,34 +1,35 @@
-//! Which regions are served, and which of them a call is in.
+//! The regions that an installation serves, and the selection of a request's region.
 
 use std::collections::BTreeSet;
 
 use berth_model::core::id::Region;
 use berth_process::region::is_well_formed;
 
-/// What stands for every region there could be.
+/// The wildcard that matches every region name.
 const ANY: &str = "*";
 
-/// The regions that a call may be in.
+/// The regions that this installation serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Regions {
     own: String,
     others: BTreeSet<String>,
 }
 
-/// The region that a call is in, once it is known to be served. In the extensions of every request that names one.
+/// The validated region of a request; `None` is the home region. Stored in the extensions of every request that names a
+/// region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chosen(pub(crate) Option<Region>);
 
 // === impl Regions ===
 
 impl Regions {
-    /// The deployment's own and these others; a `*` among them stands for any.
+    /// Creates the set from the home region `own` and the additional regions `others`, where `*` matches any region.
     pub fn new(own: &str, others: &[String]) -> Self {
         let others = others.iter().filter(|name| *name != own).cloned().collect();
         Self { own: own.to_owned(), others }
     }
 
-    /// The region of this name, if it is served.
+    /// Returns the region called `name`, or `None` if it is not served.
     pub fn choose(&self, name: &str) -> Option<Chosen> {
         if name == self.own {
             return Some(Chosen(None));
@@ -37,13 +38,13 @@ impl Regions {
         (is_served && is_well_formed(name)).then(|| Chosen(Some(Region::new(name))))
     }
 
-    /// All of them, for people.
+    /// Returns the names of all served regions, separated by commas, for messages.
     pub fn names(&self) -> String {
         let names = std::iter::once(&self.own).chain(&self.others);
         names.map(String::as_str).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether this can stand in the list of others.
+    /// Returns whether `name` is valid in the list of additional regions.
     pub(crate) fn may_list(name: &str) -> bool {
         name == ANY || is_well_formed(name)
     }
@@ -52,7 +53,7 @@ impl Regions {
 // === impl Chosen ===
 
 impl Chosen {
-    /// That of a request.
+    /// Returns the region of a request, or `None` for the home region.
     pub(crate) fn of(extensions: &http::Extensions) -> Option<&Region> {
         extensions.get::<Self>().and_then(|chosen| chosen.0.as_ref())
     }

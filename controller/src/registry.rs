@@ -43,11 +43,11 @@ pub use route::fuzz;
 /// The header with the digest of a manifest or a blob.
 const CONTENT_DIGEST: &str = "docker-content-digest";
 
-/// The endpoint.
+/// The HTTP endpoint of the OCI Distribution API.
 pub(crate) struct Registry {
     handlers: Handlers,
     routes: Routes,
-    /// Bounds the manifests that are being received.
+    /// Limits the total size of the manifest bodies that are being received.
     room: Room,
 }
 
@@ -63,12 +63,12 @@ struct Call<'a> {
 // === impl Registry ===
 
 impl Registry {
-    /// An endpoint in front of `routes`, which are those of `api`.
+    /// Creates the endpoint. `routes` are the gRPC routes of `api`, which it calls in-process.
     pub(crate) fn new(api: &Api, routes: Routes) -> Self {
         Self { handlers: api.handlers().clone(), routes, room: Room::new(BODIES_BYTES) }
     }
 
-    /// Serves `/v2/`, and leaves all other paths to `others`.
+    /// Returns routes that serve `/v2/` and pass all other paths to `others`.
     pub(crate) fn beside(self, others: Routes) -> Routes {
         Routes::from(others.into_axum_router().layer(from_fn_with_state(Arc::new(self), serve)))
     }
@@ -113,7 +113,8 @@ impl Registry {
         }
     }
 
-    /// The user is `AWS` with a password from GetAuthorizationToken, or an access key id with its secret.
+    /// Checks basic authentication. The user is `AWS` with a password from GetAuthorizationToken, or an access key id
+    /// with its secret.
     async fn authenticate<'a>(&'a self, request: &'a Parts) -> Result<Call<'a>, Failure> {
         let missing = || {
             Failure::new(
@@ -192,7 +193,7 @@ async fn serve(State(registry): State<Arc<Registry>>, request: Request, next: Ne
     };
     let headers = response.headers_mut();
     headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
-    // The console has the same origin, so a browser must never render what somebody pushed.
+    // The console has the same origin, so a browser must never render pushed content.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

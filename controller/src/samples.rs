@@ -1,6 +1,7 @@
-//! What tasks use, as their agents say every few seconds: on its way to the leader, and there for those who scale.
+//! Resource usage samples, which agents report every few seconds. They are forwarded to the leader, which uses them for
+//! scaling.
 //!
-//! In memory and in monotonic time. A new leader has heard of nobody yet.
+//! Samples are held in memory and timed by the monotonic clock. A new leader starts without any.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,41 +18,41 @@ use berth_proto::traffic::v1 as traffic;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What was said before says nothing of now. Two looks of an agent fit into it, and their way.
+/// The age at which a sample is stale. It covers two sampling periods of an agent plus the time in transit.
 const FRESH: Duration = Duration::from_secs(13);
 
-/// See the module. Cheap to clone; clones are the same.
+/// The recent resource usage of tasks and hosts. Clones are cheap and share the data.
 #[derive(Clone, Debug, Default)]
 pub struct Samples(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Heard here, and not passed on yet. At most one of each task.
+    /// The samples that this controller has received and not yet forwarded to the leader, at most one per task.
     news: BTreeMap<TaskId, wire::TaskSample>,
     news_of_hosts: BTreeMap<InstanceId, wire::HostSample>,
     uses: BTreeMap<TaskId, (Instant, wire::TaskSample)>,
     hosts: BTreeMap<InstanceId, (Instant, wire::HostSample)>,
     series: BTreeMap<(Option<Region>, ServiceKey), Series>,
-    /// The last minutes of each Auto Scaling group that has a target tracking policy.
+    /// The recent samples of each Auto Scaling group that has a target tracking policy.
     groups: BTreeMap<(Option<Region>, String), VecDeque<Sample>>,
-    /// When outdated entries were last removed. Readers skip them, so that is only needed to free memory.
+    /// When stale samples were last removed. Readers skip stale samples, so removal only frees memory.
     swept_at: Option<Instant>,
 }
 
-/// What agents said, on its way to the leader.
+/// A batch of agents' samples that a controller forwards to the leader.
 #[derive(Debug, Default)]
 pub struct News {
-    /// What tasks use.
+    /// The resource usage of tasks.
     pub tasks: Vec<wire::TaskSample>,
-    /// How full hosts are.
+    /// The resource usage of hosts.
     pub hosts: Vec<wire::HostSample>,
 }
 
-/// The last minutes of a service.
+/// The recent load samples of one service.
 #[derive(Debug, Default)]
 struct Series {
     samples: VecDeque<Sample>,
-    /// How many requests each proxy had for each target group, and when that was looked at.
+    /// The request counter of each proxy and target group at the time of the last sample, which is `looked`.
     requests: BTreeMap<(String, Arc<str>), u64>,
     looked: Option<Instant>,
 }
@@ -59,7 +60,7 @@ struct Series {
 // === impl Samples ===
 
 impl Samples {
-    /// An agent whose session is here says what its tasks use, and its host. It speaks for no others.
+    /// Queues the samples of a connected agent for the leader. Samples of tasks on other instances are ignored.
     pub fn note(&self, view: &State, instance: InstanceId, told: wire::TaskSamples) {
         let mut inner = self.0.lock();
         if let Some(host) = told.host {
@@ -74,7 +75,7 @@ impl Samples {
         }
     }
 
-    /// What the leader was not told yet.
+    /// Removes and returns the samples that have not been forwarded to the leader yet.
     pub fn take_news(&self) -> News {
         let mut inner = self.0.lock();
         News {
@@ -83,7 +84,7 @@ impl Samples {
         }
     }
 
-    /// What agents said to any controller.
+    /// Stores the samples that a controller has forwarded to the leader.
     pub fn hear(&self, News { tasks, hosts }: News) {
         let now = Instant::now();
         let mut inner = self.0.lock();
@@ -103,20 +104,20 @@ impl Samples {
         }
     }
 
-    /// How full hosts are, of which it was said lately.
+    /// Returns the latest sample of each host, unless it is stale.
     pub fn hosts(&self) -> Vec<(InstanceId, wire::HostSample)> {
         let inner = self.0.lock();
         let fresh = inner.hosts.iter().filter(|(_, (at, _))| at.elapsed() <= FRESH);
         fresh.map(|(id, (_, host))| (*id, host.clone())).collect()
     }
 
-    /// What a task used lately, if somebody said it.
+    /// Returns the latest sample of a task, or `None` if there is no fresh one.
     pub fn latest(&self, task: TaskId) -> Option<wire::TaskSample> {
         let inner = self.0.lock();
         inner.uses.get(&task).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, sample)| sample.clone())
     }
 
-    /// The same of every task, without its single containers.
+    /// Returns the latest fresh sample of every task, without the per-container values.
     pub fn all(&self) -> Vec<wire::TaskSample> {
         let inner = self.0.lock();
         let fresh = inner.uses.values().filter(|(at, _)| at.elapsed() <= FRESH);
@@ -128,12 +129,12 @@ impl Samples {
         fresh.map(|(_, sample)| whole(sample)).collect()
     }
 
-    /// Forgets everything.
+    /// Discards all samples.
     pub fn reset(&self) {
         *self.0.lock() = Inner::default();
     }
 
-    /// The last minutes of an Auto Scaling group, with this moment.
+    /// Takes a sample of an Auto Scaling group if one is due, and returns the group's recent samples.
     pub fn of_group(&self, view: &State, name: &str, now: Timestamp) -> Vec<Sample> {
         let Inner { hosts, groups, .. } = &mut *self.0.lock();
         groups.retain(|_, samples| samples.back().is_some_and(|last| now.since(last.at) < WINDOW));
@@ -147,7 +148,7 @@ impl Samples {
             return Vec::new();
         };
         let samples = groups.entry(key).or_default();
-        // A clock that was set back makes samples of the future.
+        // After the clock is set back, samples can be dated in the future. Drop those too.
         samples.retain(|sample| sample.at <= now && now.since(sample.at) < WINDOW);
         if samples.back().is_none_or(|last| now.since(last.at) >= PERIOD / 2) {
             samples.push_back(sample);
@@ -155,7 +156,7 @@ impl Samples {
         samples.iter().cloned().collect()
     }
 
-    /// The last minutes of a service, with this moment.
+    /// Takes a sample of a service if one is due, and returns the service's recent samples.
     pub fn of(
         &self,
         view: &State,
@@ -168,14 +169,14 @@ impl Samples {
         if !series.is_current() {
             *series = Series::default();
         }
-        // Who is woken in between sees what is known.
+        // A call between two sampling times returns the existing samples without adding one.
         let is_due = series.looked.is_none_or(|looked| looked.elapsed() >= PERIOD / 2);
         if let Some(service) = view.service(key).filter(|_| is_due) {
             let of_task =
                 |id| uses.get(&id).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, sample)| used(sample));
             let requests = series.requests(view, service, reports);
             series.samples.push_back(Sample::take(view, service, of_task, requests, now));
-            // A clock that was set back makes samples of the future.
+            // After the clock is set back, samples can be dated in the future. Drop those too.
             series.samples.retain(|sample| sample.at <= now && now.since(sample.at) < WINDOW);
         }
         series.samples.iter().cloned().collect()
@@ -185,12 +186,13 @@ impl Samples {
 // === impl Series ===
 
 impl Series {
-    /// False for a service that is no longer scaled.
+    /// Returns whether the service was sampled within `WINDOW`. It is not if its auto scaling has stopped.
     fn is_current(&self) -> bool {
         self.looked.is_some_and(|looked| looked.elapsed() < WINDOW)
     }
 
-    /// How many requests a minute came for each of the target groups of a service since the last look; nothing of those that nobody serves.
+    /// Returns the requests per minute of each of the service's target groups since the last sample. Groups that no
+    /// proxy reports are omitted.
     fn requests(
         &mut self,
         view: &State,
@@ -214,7 +216,7 @@ impl Series {
         let Some(minutes) = minutes.filter(|minutes| *minutes > 0.0) else { return BTreeMap::new() };
         let mut rates = BTreeMap::<Arc<str>, f64>::new();
         for (key, count) in &self.requests {
-            // Those of a proxy that is new were counted by nobody: they count from now on.
+            // A new proxy has no previous counter, so its requests count from the next sample on.
             let more = before.get(key).map_or(0, |before| count.saturating_sub(*before));
             *rates.entry(Arc::clone(&key.1)).or_default() +=
                 f64::from(u32::try_from(more).unwrap_or(u32::MAX)) / minutes;
@@ -223,7 +225,7 @@ impl Series {
     }
 }
 
-/// What all containers of a task used together.
+/// Returns the total usage of all containers of a task.
 pub fn whole(sample: &wire::TaskSample) -> wire::UsageSample {
     wire::UsageSample {
         time: None,
@@ -237,14 +239,14 @@ pub fn whole(sample: &wire::TaskSample) -> wire::UsageSample {
     }
 }
 
-/// What a task used, as it is reserved.
+/// Returns a task's usage in the units of reservations: CPU units and MiB.
 pub fn used(sample: &wire::TaskSample) -> Use {
     reserved_as(&whole(sample))
 }
 
-/// What a sample says, as tasks and containers reserve it.
+/// Converts a usage sample to the units of reservations: CPU units and MiB.
 pub fn reserved_as(sample: &wire::UsageSample) -> Use {
-    // What is less than 2⁵³ is exact, and no host has more.
+    // Integers below 2⁵³ convert to `f64` exactly, and no host reaches that.
     #[expect(clippy::cast_precision_loss, reason = "see above")]
     let (cpu_us, memory) = (sample.cpu_us as f64, sample.memory_bytes as f64);
     let period_us = f64::from(sample.period_ms.max(1)) * 1_000.0;

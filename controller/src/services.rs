@@ -84,7 +84,7 @@ pub fn routes(api: &Api, others: Routes) -> Routes {
     api.routes(routes, operations(), is_throttled)
 }
 
-/// What the operations of all services need of their callers.
+/// Returns the permissions that the operations of all services require.
 pub(crate) fn operations() -> &'static Operations {
     static OPERATIONS: LazyLock<Operations> = LazyLock::new(|| {
         let mut operations = Operations::default();

@@ -1,8 +1,8 @@
-//! Agent sessions, on every controller.
+//! Agent sessions, which every controller serves.
 //!
-//! A session takes an agent's hello, gives it its manifest and every change of it, and puts what it reports into the
-//! log. It decides nothing: manifests are a function of the local replica, and stops are confirmed only from a state
-//! that is proven to be current.
+//! A session receives an agent's hello, sends the agent its manifest and every change to it, and proposes the agent's
+//! reports to the Raft log. It makes no decisions: manifests are a function of the local replica, and stops are
+//! confirmed only after a linearizable read.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -62,17 +62,17 @@ use logs::Logs;
 use registry::{Entry, Registry};
 use usage::Questions;
 
-/// How often agents send a heartbeat. A session that is silent for three of them ends, well before the instance
-/// would be declared lost.
+/// How often agents send a heartbeat. A session ends after three missed heartbeats, well before the instance would be
+/// declared lost.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the first message of a session may take.
+/// How long a new session waits for the agent's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a new session waits for a leader.
+/// How long a new agent session waits for a Raft leader to be elected.
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// The agents of this controller. Cheap to clone.
+/// The sessions of the agents that are connected to this controller. Cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
     consensus: Consensus,
@@ -81,14 +81,14 @@ pub struct Sessions {
     logs: Logs,
     conduits: Conduits,
     addressing: Addressing,
-    /// Where tasks with addresses are, as this replica has it.
+    /// The task network of the whole fleet, computed from the local replica.
     fleet: Arc<watch::Sender<Arc<Fleet>>>,
-    /// What tasks ask for by name, in each region.
+    /// The DNS names that tasks can resolve, in each region.
     names: Arc<watch::Sender<names::All>>,
     usage: Questions,
     samples: Samples,
     turns: Turns,
-    /// Whether reports to the leader keep failing. No session is accepted meanwhile.
+    /// Whether liveness reports to the leader keep failing. New sessions are rejected meanwhile.
     is_cut_off: Arc<AtomicBool>,
     shutdown: Shutdown,
 }
@@ -96,7 +96,7 @@ pub struct Sessions {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Sessions that read and propose through `consensus` and live no longer than `shutdown`.
+    /// Creates the session service. Its sessions read and propose through `consensus`, and end at `shutdown`.
     pub fn new(
         consensus: Consensus,
         addressing: Addressing,
@@ -129,40 +129,41 @@ impl Sessions {
         }
     }
 
-    /// Who is connected here.
+    /// Returns the registry of the agents that are connected to this controller.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Log streams of agents that are connected here.
+    /// Returns the log streams of the agents that are connected to this controller.
     pub fn logs(&self) -> &Logs {
         &self.logs
     }
 
-    /// Conduits to agents that are connected here.
+    /// Returns the exec streams to the agents that are connected to this controller.
     pub fn conduits(&self) -> &Conduits {
         &self.conduits
     }
 
-    /// What tasks use, asked of agents that are connected here.
+    /// Returns the handle for querying connected agents about their tasks' resource usage.
     pub fn usage(&self) -> &Questions {
         &self.usage
     }
 
-    /// What tasks use, as agents say it by themselves.
+    /// Returns the resource usage samples that agents send periodically.
     pub fn samples(&self) -> &Samples {
         &self.samples
     }
 
-    /// Tells sessions of changed manifests and of images to come, until the feed ends.
+    /// Follows the change feed until it ends. Wakes the sessions whose manifest has changed, and sends image prefetch
+    /// hints.
     pub async fn follow(self, feed: Feed) {
         let (_view, mut changes) = feed.subscribe();
         let mut hints = prefetch::Hints::default();
         loop {
             let event = tokio::select! {
-                // Cancel-safe: what was not returned stays in the subscription.
+                // Cancel-safe: an event that was not returned stays in the subscription.
                 event = changes.next() => event,
-                // Cancel-safe, as it says.
+                // Cancel-safe: a hint stays queued until it is returned.
                 (region, service) = hints.next() => {
                     prefetch::tell(&self.view(region.as_ref()), &service, &self.registry);
                     continue;
@@ -180,27 +181,27 @@ impl Sessions {
                         }
                     }
                 }
-                // Changes were missed: every session looks for itself.
+                // Some changes were missed, so every session must check its manifest.
                 Ok(Event::Missed { .. }) => self.registry.wake_all(),
                 Err(Ended) => return,
             }
         }
     }
 
-    /// The time between two updates that go to every session. It grows with their number, so that constant changes cost a
-    /// bounded share of the processor.
+    /// Returns the minimum time between two updates that go to every session. It grows with the number of sessions, so
+    /// that constant changes use a bounded share of the CPU.
     fn broadcast_pause(&self) -> Duration {
         let sessions = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
         BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_PAUSE, BROADCAST_PAUSE)
     }
 
-    /// The newest state of a region.
+    /// Returns the local replica's latest view of a region.
     fn view(&self, region: Option<&Region>) -> RegionView {
         self.consensus.view().in_region(region)
     }
 
-    /// The newest state of a region, which has the manifest that an agent is at. A controller that began a moment ago may
-    /// lack what the agent was told elsewhere, and what is older the agent refuses.
+    /// Returns a view of the region that includes the agent's manifest `generation`. A controller that has just started
+    /// may lag behind what another controller sent to the agent, and the agent rejects older manifests.
     async fn caught_up(
         &self,
         region: Option<&Region>,
@@ -214,7 +215,7 @@ impl Sessions {
         Ok(self.consensus.linearize().await?.in_region(region))
     }
 
-    /// Registers the instance behind a hello, unless the state says so already.
+    /// Registers the container instance that a hello describes, unless the state already has the same registration.
     async fn register(&self, region: Option<&Region>, hello: &pb::Hello) -> Result<InstanceId, Status> {
         let mut races = 0;
         loop {
@@ -230,7 +231,7 @@ impl Sessions {
             }
             match self.proposer.propose(view.addressed(command)).await {
                 Ok(_) => return Ok(id),
-                // Another instance was faster with the same addresses: there are others.
+                // Another instance took the same addresses first. Retry with different ones.
                 Err(ProposeError::Rejected(Rejection::AddressesTaken { .. })) if races < RACES_PER_CALL => {
                     races += 1;
                 }
@@ -239,7 +240,8 @@ impl Sessions {
         }
     }
 
-    /// Rebinds the volumes of which this host has a newer copy than the state knows, before it gets a manifest.
+    /// Rebinds to this host the volumes of which it has a newer copy than the state records. Runs before the agent gets
+    /// a manifest.
     async fn adopt_volumes(
         &self,
         region: Option<&Region>,
@@ -256,7 +258,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Whether there is a leader, or is one soon. During an election no other controller would accept the session either.
+    /// Waits briefly for a leader, and returns whether there is one. During an election no other controller would
+    /// accept the session either.
     async fn await_leader(&self) -> bool {
         let mut leadership = self.consensus.leadership();
         let elected = tokio::time::timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader.is_some()));
@@ -358,7 +361,7 @@ async fn first_message(inbound: &mut Streaming<pb::AgentMessage>) -> Result<pb::
     }
 }
 
-/// Whether a registration would change nothing.
+/// Returns whether the registration `command` would change nothing.
 fn is_known(view: &RegionView, command: &Command) -> bool {
     let Command::RegisterInstance(offer) = command else { return false };
     view.instance(offer.id).is_some_and(|known| {
@@ -373,7 +376,8 @@ fn is_known(view: &RegionView, command: &Command) -> bool {
     })
 }
 
-/// Why an agent could not be registered. It tries again, here or at another controller.
+/// Converts a failed proposal to the status that rejects the session. The agent retries, with this or another
+/// controller.
 fn unrecorded(error: ProposeError) -> Status {
     match error {
         ProposeError::Rejected(rejection) => Status::failed_precondition(rejection.to_string()),

@@ -1,4 +1,4 @@
-//! Putting a controller together, running it, and taking it down.
+//! Assembles a controller, runs it, and shuts it down.
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,104 +45,94 @@ use serve::{
     as_others_see, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
 };
 
-/// How long calls and sessions may take to end, while consensus still answers them. The server gives calls two seconds.
+/// How long calls and sessions may take to finish at shutdown, while Raft still runs. The server gives calls two
+/// seconds.
 const SERVING_DRAIN: Duration = Duration::from_secs(4);
 
-/// How long everything else may take to end.
+/// How long the remaining background tasks may take to finish at shutdown, after Raft has stopped.
 const DRAIN: Duration = Duration::from_secs(4);
 
-/// What a controller stands on.
+/// A controller's external dependencies, such as network, storage and clock, which a simulation replaces.
 pub struct Environment<L> {
-    /// Where calls come in.
+    /// The listener for gRPC calls.
     pub listen: L,
-    /// Where metrics and health checks are served; none in a simulated network.
+    /// The listener for metrics and health checks. `None` in a simulated network.
     pub ops_listen: Option<net::TcpListen>,
     /// Opens the listener of the AWS endpoint, once there is an API to serve.
     pub bind: fn(SocketAddr) -> io::Result<L>,
-    /// How other controllers are reached.
+    /// The connector for calls to other controllers.
     pub connector: Connector,
-    /// The certificate to serve with; none in a simulated network.
+    /// The server's TLS certificate. `None` in a simulated network.
     pub certificate: Option<tls::Certificate>,
-    /// Where the log, the vote and snapshots are kept.
+    /// The storage for the Raft log, the vote and snapshots.
     pub storage: Storage,
-    /// Carries requests to outside servers. `None` is the network.
+    /// The transport for HTTP requests to outside servers. `None` uses the real network.
     pub web: Option<Arc<dyn web::Transport>>,
     /// Replaces the machine drivers of `--drivers` in a simulation.
     pub drivers: Option<berth_driver::Drivers>,
-    /// Only a simulation sets it.
+    /// A hook that runs before each round of a background job. Only simulations set it, to inject faults.
     pub before_round: Option<BeforeRound>,
     /// The wall clock.
     pub clock: Clock,
-    /// Where random numbers come from.
+    /// The source of random numbers.
     pub entropy: Entropy,
-    /// Ends the controller.
+    /// The shutdown scope. Triggering it stops the controller.
     pub shutdown: Shutdown,
-    /// Where handlers and the leader's work run.
+    /// The threads on which handlers and the leader's work run.
     pub threads: Threads,
-    /// Completes when `shutdown` is triggered. In a process, it also triggers it on a signal.
+    /// Completes when `shutdown` is triggered. In a real process, it also triggers `shutdown` on an OS signal.
     pub signal: BoxFuture<'static, ()>,
 }
 
-/// Why a controller does not run.
+/// Why a controller failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The identity file cannot be used.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// An address cannot be listened on.
     #[error("cannot listen on {address}")]
     Listen {
-        /// The address.
         address: String,
-        /// Why not.
         #[source]
         source: io::Error,
     },
     /// Consensus cannot start.
     #[error(transparent)]
     Consensus(#[from] StartError),
-    /// The archive of logs cannot be used.
+    /// The log archive cannot be opened.
     #[error(transparent)]
     Archive(#[from] logs::OpenError),
     /// The blob store cannot be used.
     #[error(transparent)]
     Blobs(#[from] blobs::StartError),
-    /// The file of machine drivers cannot be used.
+    /// The configuration file of the machine drivers cannot be loaded.
     #[error(transparent)]
     Drivers(#[from] berth_driver::ConfigError),
     /// The API cannot be served.
     #[error(transparent)]
     Api(#[from] api::Error),
-    /// The cluster cannot be begun.
     #[error("cannot bootstrap the cluster")]
     Bootstrap(#[source] MembershipError),
-    /// What a new cluster is born with cannot be written.
     #[error("cannot write the initial state of the new cluster")]
     Birth(#[source] ProposeError),
-    /// The identity has no usable sealing key.
     #[error("cannot use the sealing key of the identity file")]
     SealingKey(#[from] NotASealingKey),
-    /// The credentials for external account binding cannot be read.
+    /// The credentials for ACME external account binding cannot be read.
     #[error(transparent)]
     AcmeBinding(#[from] acme::BindingError),
-    /// The authorities of webhooks cannot be read.
     #[error("cannot load the CA certificates in {path} (--webhook-ca)")]
     WebhookCa {
-        /// The file.
         path: std::path::PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
     /// A TLS certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] certificates::Error),
-    /// The ready file cannot be written.
+    /// The ready file, which lists the controller's addresses, cannot be written.
     #[error("cannot write {path}")]
     ReadyFile {
-        /// The file.
         path: std::path::PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
@@ -173,7 +163,7 @@ pub async fn run<L: Listen>(
     let address = local_address(&listen, "--listen")?;
     let advertise = if config.advertise.is_empty() { address.clone() } else { config.advertise.clone() };
     let ops_address = ops_listen.as_ref().map(|it| local_address(it, "--ops-listen")).transpose()?;
-    // From the first moment: a controller that does not take part says why.
+    // Serve health checks first, so that a controller that has not joined the Raft cluster can report why.
     let (readiness, served_metrics) = (Readiness::new(), Metrics::default());
     if let Some(listen) = ops_listen {
         serve_ops(listen, served_metrics.clone(), readiness.clone(), &shutdown);
@@ -207,7 +197,7 @@ pub async fn run<L: Listen>(
     watchdog.require("Raft or its state machine", move || Box::pin(watched.clone().shows_progress()));
     let watched = threads.clone();
     watchdog.require("the handlers' threads", move || Box::pin(watched.clone().shows_progress()));
-    // From here on, jumps of the host's clock are left out.
+    // From here on, use the cluster's clock, which ignores jumps of the host's clock.
     let clock = consensus.clock().clone();
     let aws_listen = {
         let _entered = threads.enter();
@@ -239,11 +229,11 @@ pub async fn run<L: Listen>(
         bootstrap::enter(config, identity, &consensus, (&clock, &entropy)).await
     };
     let entered = tokio::select! {
-        // Signals are handled before the ready file exists.
+        // Poll `signal` first, so that signal handlers are installed before the ready file exists.
         biased;
-        // Cancel-safe: it is awaited again below.
+        // Cancel-safe: `signal` is awaited again below.
         () = &mut signal => Ok(()),
-        // Not cancel-safe, and need not be: the process ends.
+        // Not cancel-safe, which is fine: it is cancelled only when the process exits.
         entered = entering => entered,
     };
     if entered.is_ok() {
@@ -260,7 +250,7 @@ pub async fn run<L: Listen>(
             signal.await;
         }
     }
-    // Calls that are under way wait for consensus, so they end before it does.
+    // Calls in flight depend on Raft, so drain them before stopping it.
     end_within(SERVING_DRAIN, &serving).await;
     audit.stop().await;
     consensus.stop().await;
@@ -268,7 +258,8 @@ pub async fn run<L: Listen>(
     entered
 }
 
-/// What this controller knows of its cluster before it looks at its data.
+/// Returns what the flags and the identity file specify about this controller's Raft cluster, before any stored data is
+/// read.
 fn origin(config: &Config, identity: &ClusterIdentity) -> Origin {
     Origin {
         cluster_id: identity.cluster_id.clone(),

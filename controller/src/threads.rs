@@ -18,26 +18,28 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::service::Routes;
 
-/// Where handlers run. By default that is the calling runtime, as a simulation needs it.
+/// The runtime on which API handlers run. The default is the calling runtime, which simulations need.
 #[derive(Clone, Debug, Default)]
 pub struct Threads(Option<Handle>);
 
-/// The services whose calls stay with Raft. Sessions are paced by [`crate::turns`].
+/// The gRPC services whose calls stay on Raft's runtime. Sessions are paced by [`crate::turns`].
 const WITH_RAFT: [&str; 3] =
     ["/berth.peer.v1.Peers/", "/berth.agent.v1.Agents/", "/berth.traffic.v1.Proxies/"];
 
-/// Frames of a response that wait for the connection: a message and the trailers, so that a unary call never waits.
+/// The number of response frames buffered for the connection: one message and the trailers, so that a unary call never
+/// waits.
 const FRAMES: usize = 2;
 
 // === impl Threads ===
 
 impl Threads {
-    /// Handlers run on this runtime.
+    /// Returns a `Threads` that runs handlers on the runtime `handlers`.
     pub fn separate(handlers: Handle) -> Self {
         Self(Some(handlers))
     }
 
-    /// While the guard lives, new tasks and sockets belong to the handlers' runtime.
+    /// Enters the handlers' runtime, if it is separate. While the guard lives, new tasks and sockets belong to that
+    /// runtime.
     pub(crate) fn enter(&self) -> Option<EnterGuard<'_>> {
         self.0.as_ref().map(Handle::enter)
     }
@@ -78,11 +80,12 @@ async fn hand_over(
     response.await.unwrap_or_else(|_panicked| Status::internal("the request failed unexpectedly").into_http())
 }
 
-/// Runs a call until it ends or its client leaves. That includes the body, which is where a stream does its work.
+/// Runs a call until it ends or its client disconnects. This includes polling the response body, where a streaming call
+/// does its work.
 async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender<Response>) {
     let response = tokio::select! {
         biased;
-        // Not cancel-safe, and need not be: a call is always dropped when its client leaves.
+        // Not cancel-safe, and need not be: a call is always dropped when its client disconnects.
         response = call => response,
         // Cancel-safe: the channel stays closed.
         () = head.closed() => return,
@@ -102,7 +105,7 @@ async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender
     };
     tokio::select! {
         biased;
-        // Not cancel-safe, and need not be: nobody reads the rest.
+        // Not cancel-safe, and need not be: once the receiver is closed, the rest of the body is never read.
         () = forward => {}
         // Cancel-safe: the channel stays closed.
         () = frames.closed() => {}
@@ -120,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// The test's own runtime has one thread, which a handler that ran there would block for ever.
+    /// The test's own runtime has a single thread. If the blocking handler ran there, the test would hang.
     #[tokio::test]
     async fn a_peer_is_served_while_a_handler_blocks_every_thread() {
         let handlers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();

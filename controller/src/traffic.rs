@@ -1,4 +1,5 @@
-//! Proxy sessions, on every controller. Each proxy gets the changes of its routing table and reports those of its targets.
+//! Proxy sessions, which every controller serves. Each proxy receives updates to its routing table, and reports changes
+//! in target health.
 //!
 //! ```text
 //!  view ► publisher ► connection ⇄ proxy
@@ -6,7 +7,8 @@
 //!                       roster ► leader: reports ► planner ► verdicts in the log
 //! ```
 //!
-//! Nothing of it enters the log but what planners make of it ([`berth_model::elbv2::plan::target_health`]).
+//! Reports do not enter the Raft log. Only the verdicts that planners derive from them do
+//! ([`berth_model::elbv2::plan::target_health`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,25 +52,25 @@ use publisher::{Progress, Slot};
 pub use reports::Heard;
 use roster::Roster;
 
-/// How long the first report of a session may take.
+/// The timeout for the first report of a proxy session.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The proxies that have their session here. Cheap to clone.
+/// The proxy sessions on this controller. Cheap to clone.
 #[derive(Clone)]
 pub struct Proxies {
     consensus: Consensus,
-    /// All proxies make and read the cookies of clients with it.
+    /// The key that all proxies use to create and read client cookies.
     cookie_key: Arc<[u8]>,
     sealing_key: Arc<SealingKey>,
     roster: Arc<Mutex<Roster>>,
-    /// Sessions that the publisher has yet to take.
+    /// New sessions that the routing table publisher has not picked up yet.
     joining: Arc<Mutex<Vec<Slot>>>,
     joined: Arc<Notify>,
-    /// Bounds the first tables that are in memory at a time.
+    /// Limits how many initial routing tables are in memory at a time.
     syncs: Arc<Semaphore>,
     turns: Turns,
     entropy: Entropy,
-    /// Where access logs go.
+    /// The log archive that stores access logs.
     archive: Arc<dyn LogArchive>,
     key_sets: Arc<KeySets>,
     identity: Arc<ClusterIdentity>,
@@ -81,7 +83,7 @@ type Tables = Pin<Box<dyn Stream<Item = Result<pb::Table, Status>> + Send>>;
 // === impl Proxies ===
 
 impl Proxies {
-    /// Sessions that live no longer than `shutdown`.
+    /// Creates the proxy session service. All sessions end when `shutdown` is triggered.
     pub fn new(
         consensus: Consensus,
         identity: &ClusterIdentity,
@@ -113,12 +115,12 @@ impl Proxies {
         })
     }
 
-    /// The proxies here that are not silent.
+    /// Returns a heartbeat for each proxy that is connected to this controller and has reported recently.
     pub fn live(&self) -> Vec<pb::Beat> {
         self.roster.lock().live()
     }
 
-    /// Ends all sessions: their proxies find another controller.
+    /// Ends all proxy sessions, so that the proxies reconnect to another controller.
     pub fn end_all(&self) {
         std::mem::replace(&mut *self.scope.lock(), self.shutdown.child()).trigger();
     }
@@ -132,7 +134,8 @@ impl ProxiesService for Proxies {
         request: Request<Streaming<pb::Report>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let region = Chosen::of(request.extensions()).cloned();
-        // One with the identity of an agent is a proxy of before there were certificates, or has been given the wrong file.
+        // Only the proxy role receives private keys. A proxy with an agent's identity predates certificate support, or
+        // was given the wrong identity file.
         let principal = request.extensions().get::<Principal>();
         let has_keys = principal.is_some_and(|principal| principal.role == Role::Proxy);
         let credential = HostCredential::of(request.extensions())?;
@@ -148,7 +151,8 @@ impl ProxiesService for Proxies {
                 "this controller has reached its limit of proxy sessions; try another",
             ));
         }
-        // What is older than what the proxy was told elsewhere must not be told here.
+        // Wait for a linearizable view, so that the proxy never gets an older routing table than another controller has
+        // sent it.
         let view =
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;

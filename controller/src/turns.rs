@@ -1,10 +1,11 @@
-//! Paces the work that falls on all sessions at once: sending an update after a change, and reconnecting.
+//! Paces work that hits all sessions at once: sending an update after a change, and reconnecting.
 //!
-//! Sessions share their threads with Raft. If a thousand of them ran at once, heartbeats would wait behind them, the leader would be
-//! replaced, and the reconnects would add more work. So they wait here instead of in the runtime's queue, and take at most half of one
-//! thread's time. A session that waits longer sends one update for more changes.
+//! Sessions share their threads with Raft. If a thousand of them ran at once, heartbeats would wait behind them, the
+//! leader would be replaced, and the reconnects would add more work. So each session waits here for a *turn* instead of
+//! in the runtime's queue, and together they take at most half of one thread's time. A session that waits longer
+//! batches more changes into one update.
 //!
-//! A turn is not returned, so a session that is blocked by its peer delays nobody else.
+//! A turn does not have to be released, so a session that is blocked by its peer delays no other session.
 
 use std::convert::Infallible;
 use std::io;
@@ -16,42 +17,45 @@ use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// Turns that start together. Then everything else that is ready runs.
+/// The number of turns granted at once, before yielding to all other ready tasks.
 const BATCH: usize = 4;
 
-/// After this much work, turns pause for as long as it took.
+/// After this much work, the granting of turns pauses for as long as the work took.
 const BURST: Duration = Duration::from_millis(5);
 
-/// The longest such pause, which matters after the process was frozen.
+/// The maximum pause between bursts of turns. It matters after the process was suspended, which looks like a long
+/// burst.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// The queue of one controller. Clones are the same.
+/// The queue in which a controller's sessions wait for their turn to run. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Turns(mpsc::UnboundedSender<oneshot::Sender<()>>);
 
-/// Resolves when the turn has come, or with an error at shutdown. Dropping it gives up the place in the queue.
+/// A future that resolves when the turn is granted, or with an error at shutdown. Dropping it gives up the position in
+/// the queue.
 pub(crate) type Turn = oneshot::Receiver<()>;
 
-/// Accepts connections at the pace of turns. When a whole fleet reconnects, its TLS handshakes wait in the kernel's backlog.
+/// A listener that accepts connections in small batches and yields in between. When a whole fleet reconnects, the TLS
+/// handshakes wait in the kernel's backlog.
 pub(crate) struct PacedListener<L> {
     inner: L,
-    /// Since it last gave way.
+    /// The number of connections accepted since the listener last yielded.
     accepted: usize,
     pace: Pace,
 }
 
 #[derive(Default)]
 struct Pace {
-    /// Since the last pause.
+    /// The time spent working since the last pause.
     busy: Duration,
 }
 
 // === impl Turns ===
 
 impl Turns {
-    /// Hands out turns until `shutdown`.
+    /// Starts the task that grants turns to waiting sessions until `shutdown`.
     pub fn start(shutdown: &Shutdown) -> Self {
-        // Bounded by the number of sessions, each of which waits for one turn at a time.
+        // The channel is bounded in practice by the number of sessions, each of which waits for one turn at a time.
         let (sender, queue) = mpsc::unbounded_channel();
         let token = shutdown.token().clone();
         shutdown.spawn("turns", OnError::Shutdown, async move {
@@ -61,14 +65,14 @@ impl Turns {
         Self(sender)
     }
 
-    /// Turns that only come when the test sends them.
+    /// Creates a queue whose turns the test grants by hand, through the returned receiver.
     #[cfg(test)]
     pub(crate) fn manual() -> (Self, mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let (sender, queue) = mpsc::unbounded_channel();
         (Self(sender), queue)
     }
 
-    /// Joins the queue.
+    /// Joins the queue, and returns a future that resolves when the caller may run.
     pub(crate) fn request(&self) -> Turn {
         let (start, turn) = oneshot::channel();
         drop(self.0.send(start));
@@ -80,7 +84,7 @@ async fn hand_out(mut queue: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
     let (mut batch, mut pace) = (Vec::new(), Pace::default());
     while queue.recv_many(&mut batch, BATCH).await > 0 {
         for start in batch.drain(..) {
-            // Its session may have ended.
+            // The session that requested this turn may have ended.
             let _ = start.send(());
         }
         pace.give_way().await;
@@ -114,7 +118,8 @@ impl<L: Listen> Listen for PacedListener<L> {
 // === impl Pace ===
 
 impl Pace {
-    /// Returns after the tasks that were just woken have run, with all others that are ready. So a busy thread starts less work.
+    /// Yields until the tasks that were just woken, and all other ready tasks, have run. A busy thread therefore starts
+    /// less new work.
     async fn give_way(&mut self) {
         let began = Instant::now();
         tokio::task::yield_now().await;
@@ -157,7 +162,7 @@ mod tests {
         tasks.join_all().await;
     }
 
-    /// Always has a connection.
+    /// A fake listener that always has a connection waiting.
     struct Backlog;
 
     impl Listen for Backlog {

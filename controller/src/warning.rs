@@ -1,4 +1,5 @@
-//! Tells a client that a successful response may be incomplete. AWS's response types have no field for that, so it is a header.
+//! Warns a client that a successful response may be incomplete. AWS's response types have no field for that, so the
+//! warning is a header.
 
 use std::cell::Cell;
 
@@ -14,7 +15,7 @@ tokio::task_local! {
     static WARNING: Cell<Option<&'static str>>;
 }
 
-/// Adds a warning, in ASCII, to the response that the current task is working on. Without one it does nothing.
+/// Adds an ASCII warning to the response that the current task is producing. Does nothing outside a request.
 pub(crate) fn add(text: &'static str) {
     let _ = WARNING.try_with(|warning| warning.set(Some(text)));
 }

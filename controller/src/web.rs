@@ -27,22 +27,22 @@ use crate::limits::{
 /// The header with which a receiver can drop a repeated delivery.
 pub(crate) const DELIVERY_ID: HeaderName = HeaderName::from_static("berth-delivery-id");
 
-/// Carries requests in place of the network, in a simulation.
+/// A replacement for the network that carries HTTP requests in simulations.
 pub trait Transport: Send + Sync + std::fmt::Debug {
     /// Sends one request. The client applies its timeout and its size limit.
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, io::Result<Response<Bytes>>>;
 }
 
-/// See the module. Cheap to clone.
+/// The HTTP client for requests to outside servers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     tls: Web,
     proxied: reqwest::Client,
     direct: reqwest::Client,
     transport: Option<Arc<dyn Transport>>,
-    /// The host's own, because dates in responses are not cluster time.
+    /// The host's clock rather than cluster time, because it is compared with dates in outside servers' responses.
     clock: Clock,
-    /// The URLs that [`Self::get`] does not request again yet.
+    /// The URLs that responded with `Retry-After`, and the time until which [`Self::get`] does not request each again.
     deferred: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
@@ -63,21 +63,21 @@ pub(crate) enum Error {
     Deferred(u64),
 }
 
-/// What becomes of the body of a response.
+/// How to handle the body of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// It is read, and must not exceed [`WEB_ANSWER_BYTES`].
+    /// Read the body, which must not exceed [`WEB_ANSWER_BYTES`].
     Read,
-    /// Only the status and the headers count.
+    /// Discard the body, and return only the status and headers.
     Ignored,
 }
 
-/// How long the server asked not to be called again, at most [`LONGEST_RETRY_AFTER`].
+/// Returns the delay from the response's `Retry-After` header, capped at [`LONGEST_RETRY_AFTER`].
 pub(crate) fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
     response.extensions().get::<RetryAfter>().map(|it| it.0)
 }
 
-/// A POST with a JSON body.
+/// Builds a POST request with a JSON body.
 pub(crate) fn post_json(url: &str, body: String) -> Result<Request<Bytes>, Error> {
     let request = Request::post(url).header(header::CONTENT_TYPE, "application/json");
     request.body(body.into()).map_err(|_| Error::Url)
@@ -86,21 +86,23 @@ pub(crate) fn post_json(url: &str, body: String) -> Result<Request<Bytes>, Error
 // === impl Client ===
 
 impl Client {
-    /// A client that trusts the CAs of `tls`. With a `transport`, it does not use the network.
+    /// Creates a client that trusts the CAs of `tls`. If `transport` is given, requests use it instead of the network.
     pub fn new(tls: Web, clock: Clock, transport: Option<Arc<dyn Transport>>) -> io::Result<Self> {
-        // Without idle connections, no request is sent on one that the server has just closed.
+        // Disable connection pooling, so that no request is sent on a connection that the server has just closed.
         let strict = || builder(&tls).redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
         let proxied = strict().build().map_err(io::Error::other)?;
         let direct = strict().no_proxy().build().map_err(io::Error::other)?;
         Ok(Self { tls, proxied, direct, transport, clock, deferred: Arc::default() })
     }
 
-    /// The same trust and proxy settings, for downloads that follow redirects and stream their bodies.
+    /// Returns a builder with this client's trusted CAs and proxy settings, for downloads that follow redirects and
+    /// stream their bodies.
     pub(crate) fn builder(&self) -> reqwest::ClientBuilder {
         builder(&self.tls)
     }
 
-    /// Fetches a document. After a failure with `Retry-After`, it fails without a request until that time has passed.
+    /// Fetches a URL. After an error response with `Retry-After`, calls for that URL fail without a request until the
+    /// delay has passed.
     pub(crate) async fn get(&self, url: &str) -> Result<(StatusCode, Bytes), Error> {
         let until = self.deferred.lock().get(url).copied();
         if let Some(left) = until.map(|until| until - Instant::now()).filter(|left| !left.is_zero()) {
@@ -118,7 +120,7 @@ impl Client {
         Ok((response.status(), response.into_body()))
     }
 
-    /// Posts a notification in JSON. An error comes with the time before which the server wants no retry.
+    /// Posts a JSON notification. An error includes the minimum retry delay that the server requested.
     pub(crate) async fn notify(&self, url: &str, body: String, id: &str) -> Result<(), (String, Duration)> {
         let sent = async {
             let mut request = post_json(url, body)?;
@@ -192,7 +194,7 @@ impl From<reqwest::Error> for Error {
         if error.is_builder() {
             return Self::Url;
         }
-        // The outer errors repeat the URL, and say little else.
+        // Use only the root cause: the outer errors contain the URL, and little else.
         let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
         let cause =
             io::Error::other(causes.last().map_or_else(|| "no cause is known".into(), ToString::to_string));
@@ -209,7 +211,8 @@ fn builder(tls: &Web) -> reqwest::ClientBuilder {
         .user_agent(concat!("berth/", env!("CARGO_PKG_VERSION")))
 }
 
-/// A proxy on another machine cannot reach this one's loopback interface.
+/// Returns whether `url` points to loopback. Such requests bypass the HTTP proxy, which cannot reach this machine's
+/// loopback interface.
 fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())

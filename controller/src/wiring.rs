@@ -1,4 +1,5 @@
-//! Where the API meets the rest: the traits that handlers see, implemented on consensus, reconcilers and sessions.
+//! Connects the API to the rest of the controller: implements the traits that handlers use on top of consensus,
+//! reconcilers and sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,61 +48,60 @@ mod usage;
 pub(crate) use conduits::Ways;
 pub(crate) use reconcilers::Reconciling;
 
-/// How long another controller may take to say whether it has an agent's session.
+/// The timeout for a call to another controller, such as asking whether it has an agent's session.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reads and writes of the API.
+/// Serves the API's reads and writes of the replicated state.
 pub(crate) struct Store {
-    /// Who agrees.
+    /// The Raft node, which serves reads.
     pub(crate) consensus: Consensus,
-    /// The one write door.
+    /// The single path through which all writes are proposed.
     pub(crate) proposer: Proposer,
 }
 
-/// Who the controllers are.
+/// Serves the API's operations on the set of controllers, such as listing and removing them.
 pub(crate) struct Members(pub(crate) Consensus);
 
-/// What other controllers ask of this one beyond consensus.
+/// Serves the calls from other controllers that are not part of Raft.
 pub(crate) struct PeerDoor {
-    /// The sessions here.
+    /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
-    /// The data channels here.
+    /// The Session Manager data channels on this controller.
     pub(crate) channels: Channels,
-    /// Who was vouched for.
+    /// The liveness leases of the container instances whose sessions controllers have reported.
     pub(crate) leases: Leases,
-    /// What proxies say.
+    /// The reports and heartbeats received from proxies.
     pub(crate) heard: Heard,
-    /// What the reconcilers do.
+    /// The status of the reconcilers and jobs.
     pub(crate) reconciling: Arc<Reconciling>,
-    /// The metrics.
     pub(crate) metrics: MetricStore,
-    /// The logs.
+    /// The container log archive.
     pub(crate) archive: Quorum,
-    /// The audit trail.
+    /// This controller's replica of the audit trail, if it stores one.
     pub(crate) audit: Option<Disk>,
 }
 
-/// Log streams through the sessions of all controllers.
+/// Opens container log streams through whichever controller has the agent's session.
 pub(crate) struct LogStreams {
-    /// Those here.
+    /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
-    /// To reach the others.
+    /// Used to find and call the other controllers.
     pub(crate) consensus: Consensus,
 }
 
-/// Metrics, which all controllers keep.
+/// Serves the API's reads and writes of metrics. Every controller stores a copy of all metrics.
 pub(crate) struct Measures {
-    /// Those here.
+    /// This controller's metric store.
     pub(crate) store: MetricStore,
-    /// To reach the others.
+    /// Used to find and call the other controllers.
     pub(crate) consensus: Consensus,
 }
 
-/// What tasks use, asked through the sessions of all controllers.
+/// Reads the resource usage of tasks through whichever controller has the agent's session.
 pub(crate) struct Usages {
-    /// Those here.
+    /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
-    /// To reach the others.
+    /// Used to find and call the other controllers.
     pub(crate) consensus: Consensus,
 }
 
@@ -159,7 +159,8 @@ impl api::Membership for Members {
                 return Ok(answer.into_inner().controllers);
             }
         }
-        // Who leads knows best; who cannot reach the leader says what is known here.
+        // The leader has the most accurate list. Use the local list if this controller is the leader, or cannot reach
+        // it.
         Ok(self.0.controllers())
     }
 
@@ -387,7 +388,7 @@ impl api::MetricSource for Measures {
     }
 }
 
-/// The chunks of a log stream; dropping it tells the agent to stop.
+/// Converts an agent's log stream into a stream of chunks. Dropping the result makes the agent stop sending.
 pub(crate) fn chunks(stream: LogStream) -> BoxStream<'static, Result<agent::LogChunk, Status>> {
     stream::unfold(stream, |mut stream| async {
         let chunk = stream.next().await?.map_err(|ended| Status::unavailable(ended.to_string()));
@@ -400,7 +401,8 @@ fn unavailable(error: impl std::fmt::Display) -> Unavailable {
     Unavailable(error.to_string())
 }
 
-/// The part of the archive of logs on this controller's disk, and its writer begun. A simulated controller has none.
+/// Opens this controller's replica of the log archive and starts its writer. Returns `None` for a simulated controller,
+/// which has no data directory.
 pub(crate) fn open_archive(
     storage: &Storage,
     config: &Config,

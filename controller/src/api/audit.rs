@@ -1,4 +1,5 @@
-//! The audit trail's middleware: it observes every call, whatever its protocol, and queues those that are events.
+//! The audit trail's middleware. It observes every call, whatever its protocol, and queues the calls that count as
+//! audit events.
 //!
 //! ```text
 //! call ► failures ► authenticate ► record ► authorise ► handler
@@ -6,7 +7,8 @@
 //!                        Trail: rate limit ► queue ► redact ► store::audit, four times a second
 //! ```
 //!
-//! A call never waits for the trail. Handlers need no code: [`operation`] derives from the schema what is an event.
+//! A call never waits for the trail. Handlers need no audit code: [`operation`] derives from the schema which calls are
+//! events.
 
 use std::sync::Arc;
 
@@ -44,14 +46,15 @@ use super::edge::RequestId;
 use super::error::refused_of;
 use crate::region::{Chosen, Regions};
 
-/// The compression flag and the length before a gRPC message.
+/// The size of the prefix of a gRPC message: its compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// Marks a response that passed [`record`].
+/// Marks a response that has passed through the [`record`] layer.
 #[derive(Clone, Copy)]
 struct Seen;
 
-/// A call in progress. It is recorded when dropped, so also if its client disconnects: the change may still be committed.
+/// A call in progress. It is recorded on drop, so that a client's disconnect does not hide it: the change may still be
+/// committed.
 struct Running {
     trail: Trail,
     call: Option<Call>,
@@ -59,11 +62,11 @@ struct Running {
     request: Head,
 }
 
-/// The first bytes of a request body, until they are taken.
+/// A copy of the first bytes of a request body, held until `take` is called.
 #[derive(Clone, Default)]
 struct Head(Arc<Mutex<Option<Vec<u8>>>>);
 
-/// The layer outside authentication. It records the calls that fail there.
+/// The middleware layer that wraps authentication, and records the calls that fail it.
 pub(crate) async fn failures(State(trail): State<Trail>, request: Request, next: Next) -> Response {
     let (uri, source) = (request.uri().clone(), Source::of(request.extensions(), request.headers()));
     let id = request.extensions().get::<RequestId>().cloned();
@@ -81,7 +84,7 @@ pub(crate) async fn failures(State(trail): State<Trail>, request: Request, next:
     response
 }
 
-/// The layer outside authorisation. It records changes, secret reads and denials.
+/// The middleware layer that wraps authorisation, and records changes, secret reads and denials.
 pub(crate) async fn record(
     State((trail, regions)): State<(Trail, Regions)>,
     mut request: Request,
@@ -113,7 +116,8 @@ pub(crate) async fn record(
     response
 }
 
-/// The region of a call, unless it is the deployment's own. The region layer runs later.
+/// Returns a call's region, or `None` for the installation's home region. It is determined here because the region
+/// layer runs later.
 fn region(request: &Request, regions: &Regions) -> Option<String> {
     let named = || regions.choose(request.headers().get(berth_process::region::METADATA)?.to_str().ok()?);
     let chosen = request.extensions().get::<Chosen>().cloned().or_else(named)?;
@@ -138,7 +142,7 @@ impl Running {
         if status.is_some() || operation.is_stream || !operation.kind.may_be_event() {
             return response;
         }
-        // The handler has returned, so the one message is already in memory.
+        // The handler has returned, so the single response message is already in memory.
         let (parts, body) = response.into_parts();
         let body = match body.collect().await {
             Ok(body) => body,

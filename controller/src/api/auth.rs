@@ -1,11 +1,12 @@
-//! Authentication: who calls. What it may do is decided in [`super::authorization`].
+//! Authentication: identifies the caller of a request. [`super::authorization`] decides what the caller may do.
 //!
-//! A request carries a token that its sender signed with the secret of an access key. The key is looked up in the
-//! state, its secret unsealed, the token verified, and the [`Principal`] put into the request's extensions, where
-//! everything behind finds it. A request that has a principal already was authenticated by whoever put it there: no
-//! network can set extensions.
+//! A request carries a token that its sender signed with the secret of an access key. This layer looks the key up in
+//! the state, decrypts its secret, verifies the token, and puts the [`Principal`] into the request's extensions for the
+//! inner layers. A request that already has a principal was authenticated in this process: a remote client cannot set
+//! extensions.
 //!
-//! The keys of controllers and proxies are known from the identity file: a controller that joins has no state to find them in.
+//! The keys of controllers and proxies come from the identity file, because a joining controller has no state to look
+//! them up in.
 
 use std::sync::Arc;
 
@@ -43,30 +44,29 @@ pub use seal::{NotASealingKey, SealingKey};
 pub(crate) use session::{Assumed, Claims};
 use verified::Verified;
 
-/// Knows callers by their tokens.
+/// Verifies tokens and resolves them to principals.
 pub(crate) struct Authenticator {
     consensus: Arc<dyn Consensus>,
     sealing_key: SealingKey,
     keyring: Keyring,
-    /// The host's clock, which clients' clocks are compared with.
+    /// The host's clock, against which the times in clients' tokens are checked.
     clock: Clock,
-    /// The same without its jumps, by which controllers sign their calls to each other.
+    /// The host's clock with jumps filtered out. Controllers use it to sign their calls to each other.
     checked_clock: Clock,
     verified: Verified,
 }
 
-/// What a request is to be signed with.
+/// The secret of a credential, and the principal that owns the credential.
 pub(crate) struct Held {
-    /// The secret.
+    /// The secret that requests are signed with.
     pub(crate) secret: String,
-    /// Who holds it.
     pub(crate) principal: Principal,
 }
 
 // === impl Authenticator ===
 
 impl Authenticator {
-    /// Looks keys up in the state of `consensus`.
+    /// Creates an authenticator that looks up access keys in the state of `consensus`.
     pub(crate) fn new(
         consensus: Arc<dyn Consensus>,
         identity: &ClusterIdentity,
@@ -84,20 +84,20 @@ impl Authenticator {
         })
     }
 
-    /// Runs `authenticate`, and once more on the current state if it does not know the credential. Another controller
-    /// may have created it a moment ago.
+    /// Runs `authenticate`, and retries it on an up-to-date state if the credential is unknown. Another controller may
+    /// have just created the credential.
     pub(crate) async fn current<T>(&self, authenticate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
         match authenticate() {
             Err(Error::Unauthenticated(Unauthenticated::UnknownKey(_) | Unauthenticated::SessionExpired)) => {
             }
             known => return known,
         }
-        // Without a quorum the local state decides.
+        // Without a quorum this read fails or times out, and the retry uses the local state.
         drop(tokio::time::timeout(UNKNOWN_CREDENTIAL, self.consensus.linearized_view()).await);
         authenticate()
     }
 
-    /// Who signed the bearer token of a gRPC request.
+    /// Returns the principal that signed the bearer token of a gRPC request.
     fn signer(&self, headers: &HeaderMap) -> Result<Principal, Error> {
         let token = bearer(headers).map_err(Unauthenticated::from)?;
         let Some(session) = headers.get(token::SESSION_METADATA) else { return self.principal(token) };
@@ -108,7 +108,7 @@ impl Authenticator {
         Ok(held.principal)
     }
 
-    /// The secret that belongs to an access key id, and to a session token if there is one.
+    /// Returns the secret and the principal for an access key id and an optional session token.
     pub(crate) fn credentials(
         &self,
         id: &str,
@@ -133,33 +133,33 @@ impl Authenticator {
         })
     }
 
-    /// Temporary credentials.
+    /// Issues temporary credentials with the given claims.
     pub(crate) fn issue(&self, claims: Claims, entropy: &Entropy) -> session::Temporary {
         session::issue(&self.sealing_key, claims, entropy)
     }
 
-    /// Encrypts the secret of a new key, as the state keeps it.
+    /// Encrypts the secret of a new access key for storage in the state.
     pub(crate) fn seal(&self, id: &str, secret: &str, entropy: &Entropy) -> Vec<u8> {
         self.sealing_key.seal(id, secret, entropy)
     }
 
-    /// Decrypts what [`Self::seal`] made. `None` when it was made with another key or for something else.
+    /// Decrypts the output of [`Self::seal`]. Returns `None` if it was encrypted with another key or for another `id`.
     pub(crate) fn unseal(&self, id: &str, sealed: &[u8]) -> Option<String> {
         self.sealing_key.unseal_stored(id, sealed)
     }
 
-    /// As [`Self::unseal`], for a token that a caller presents. Retired keys are not tried.
+    /// Decrypts a token that a caller presents. Unlike [`Self::unseal`], it does not try retired keys.
     pub(crate) fn unseal_token(&self, subject: &str, sealed: &[u8]) -> Option<String> {
         self.sealing_key.unseal(subject, sealed)
     }
 
-    /// Who holds a token with these claims, if they are still valid.
+    /// Returns the principal for the claims of a session token, if the claims are still valid.
     pub(crate) fn holder(&self, claims: Claims) -> Result<Principal, Error> {
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
         Principal::of_claims(Arc::new(claims), &self.consensus.view(), now)
     }
 
-    /// Who signed a token.
+    /// Verifies a bearer token and returns the principal that signed it.
     pub(crate) fn principal(&self, token: &str) -> Result<Principal, Error> {
         let id = token::access_key_id(token).map_err(Unauthenticated::from)?;
         if let Some(host) = self.host(&id, token) {
@@ -186,7 +186,8 @@ impl Authenticator {
         Ok(principal)
     }
 
-    /// A leader whose clock has jumped keeps its term, so it must still accept the reads and writes of its followers.
+    /// Verifies a token. Another controller's token is also tried against the jump-filtered clock: a leader whose clock
+    /// has jumped keeps its term, so it must still accept the reads and writes of its followers.
     fn verify(
         &self,
         token: &str,
@@ -201,7 +202,8 @@ impl Authenticator {
         verified.map_err(Unauthenticated::from)
     }
 
-    /// A key that the state does not have: that of the controllers, that of the proxies, or nobody's.
+    /// Authenticates a key that is not in the state, by comparing it with the controller and proxy keys of the identity
+    /// file.
     fn peer(&self, id: &str, token: &str, stateless: bool, now_unix_ms: i64) -> Result<Principal, Error> {
         for (key, role) in self.keyring.file_keys() {
             if id == key.access_key_id {
@@ -216,7 +218,7 @@ impl Authenticator {
     }
 }
 
-/// The layer that finds out who calls.
+/// Middleware that authenticates the caller and adds its [`Principal`] to the request.
 pub(crate) async fn authenticate(
     State(authenticator): State<Arc<Authenticator>>,
     request: Request,
@@ -233,7 +235,7 @@ pub(crate) async fn authenticate(
     next.run(Request::from_parts(parts, body)).await
 }
 
-/// The token that a request carries.
+/// Returns the bearer token in a request's headers.
 fn bearer(headers: &HeaderMap) -> Result<&str, token::Error> {
     let value = headers.get(token::METADATA).ok_or(token::Error::Missing)?;
     let value = value.to_str().map_err(|_| token::Error::Malformed)?;

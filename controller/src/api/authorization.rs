@@ -1,13 +1,13 @@
-//! The one authorisation point of the public API.
+//! The single authorisation point of the public API.
 //!
 //! ```text
 //! layer: credential type ► current view     dispatch: decode ► declaration ► needs ► evaluate ► handler
 //! ```
 //!
 //! Every protocol reaches the handlers through the same routes, so this covers gRPC, the AWS protocols, the console and
-//! the Session Manager channel. Each operation declares what a request needs ([`Operations`], [`Needs`]). One that
-//! declares nothing is denied. The decision is a pure function of the principal, the request, a view and the time.
-//! A stream is checked again while it lasts.
+//! the Session Manager channel. Each operation declares the permissions that a request needs ([`Operations`],
+//! [`Needs`]). An operation without a declaration is denied. The decision is a pure function of the principal, the
+//! request, a view and the time. Open streams are re-checked periodically.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -53,10 +53,11 @@ use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::Chosen;
 
-/// In strict mode a role's trust policy also applies to administrators, so this needs a current view for them too.
+/// In strict mode a role's trust policy also applies to administrators, so this call needs an up-to-date view even for
+/// them.
 const ASSUME_ROLE: &str = "/berth.sts.v1.SecurityTokens/AssumeRole";
 
-/// Decides whether principals may make requests. Clones are the same.
+/// Decides whether a principal may make a request. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
     pub(super) consensus: Arc<dyn Consensus>,
@@ -65,25 +66,25 @@ pub(crate) struct Authorizer {
     pub(super) budget: StateBudget,
 }
 
-/// In the extensions of a call that a Session Manager channel makes: the action by which its session was granted.
+/// A request extension on calls that a Session Manager channel makes: the IAM action that authorised the session.
 #[derive(Clone, Debug)]
 pub(crate) struct GrantedBy(pub(crate) String);
 
-/// In the extensions of a call for which the local view has caught up with everything that was acknowledged before it.
+/// A request extension which marks that the local view includes every write that was acknowledged before the call.
 #[derive(Clone, Copy)]
 pub(super) struct Linearized;
 
-/// Who makes which call.
+/// The caller, region and method of a call to authorise.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) region: Option<&'a Region>,
-    /// `/package.Service/Method`.
+    /// The gRPC path, `/package.Service/Method`.
     pub(crate) path: &'a str,
     pub(crate) granted_by: Option<&'a str>,
 }
 
-/// The hook that the dispatch calls with the decoded request of one call.
+/// The per-call authorisation hook, which the generated dispatch invokes with the decoded request.
 struct Guard {
     authorizer: Authorizer,
     principal: Principal,
@@ -91,14 +92,15 @@ struct Guard {
     path: String,
     granted_by: Option<GrantedBy>,
     record: Option<CallRecord>,
-    /// For a request that adds to the state, whether there is room. Only a caller with permission is told.
+    /// The result of the state budget check, for a request that adds to the state. It is reported only to an authorised
+    /// caller.
     room: Option<Result<(), ApiError>>,
     has_passed: AtomicBool,
-    /// The request of a stream, to check it again.
+    /// The encoded request of a streaming call, retained so that it can be re-authorised.
     streamed: Mutex<Option<Bytes>>,
 }
 
-/// The layer.
+/// Middleware that checks the credential type, and installs the hook that evaluates IAM policies.
 pub(super) async fn authorize(
     State(authorizer): State<Authorizer>,
     mut request: Request,
@@ -127,7 +129,7 @@ pub(super) async fn authorize(
         guard.room = Some(guard.authorizer.budget.check().await);
     }
     let guard = Arc::new(guard);
-    // After this the local view has every change that was acknowledged before the call, on any controller.
+    // After this read, the local view includes every change that any controller acknowledged before the call.
     if guard.principal.role != Role::Admin || guard.path == ASSUME_ROLE {
         if let Err(unavailable) = guard.authorizer.consensus.linearized_view().await {
             return unavailable.into_status().into_http();
@@ -140,7 +142,7 @@ pub(super) async fn authorize(
         return response;
     }
     if !guard.has_passed.load(Ordering::Acquire) {
-        // A handler responded without reading the first message of its stream.
+        // The handler responded without reading the first message of its stream, so the call was never authorised.
         return denied("The request was not authorized.".to_owned()).into_status().into_http();
     }
     let streamed = guard.streamed.lock().take();
@@ -157,19 +159,19 @@ fn denied(message: String) -> Error {
 // === impl Authorizer ===
 
 impl Authorizer {
-    /// Whether the call would be allowed now. Nothing is recorded.
+    /// Checks whether the call would be allowed now, without recording it in the audit trail.
     pub(crate) fn probe(&self, call: Call<'_>, message: &dyn Any) -> Result<(), Error> {
         auth::check(call.path, Some(call.principal))?;
         self.decide(call, message, &mut drop)
     }
 
-    /// The same for an encoded request.
+    /// Runs [`Self::probe`] on a protobuf-encoded request.
     pub(crate) fn probe_encoded(&self, call: Call<'_>, message: &[u8]) -> Result<(), Error> {
         let decoded = self.operations.get(call.path).and_then(|operation| operation.decode(message));
         self.probe(call, decoded.as_deref().unwrap_or(&()))
     }
 
-    /// Evaluates everything that the request needs, and returns the first denial.
+    /// Evaluates every permission that the request needs, and returns the first denial.
     fn decide(&self, call: Call<'_>, message: &dyn Any, note: &mut dyn FnMut(Checked)) -> Result<(), Error> {
         let undeclared = || denied(format!("The operation {} declares no permissions.", call.path));
         let operation = self.operations.get(call.path).ok_or_else(undeclared)?;
@@ -227,11 +229,12 @@ impl Guard {
         Call { principal: &self.principal, region: self.region.as_ref(), path: &self.path, granted_by }
     }
 
-    /// Ends a stream with an error once its credential is revoked or loses the right to it.
+    /// Wraps a response stream so that it ends with an error once the caller's credential is revoked or loses the
+    /// permission.
     fn watch(self: Arc<Self>, message: Bytes, body: Body) -> Body {
         let (sender, mut reason) = oneshot::channel();
         let revoked = async move {
-            // Fails if the stream has ended by itself.
+            // Sending fails if the stream has already ended.
             let _ = sender.send(self.revoked(&message).await);
         };
         let trailers = async move {

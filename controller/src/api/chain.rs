@@ -1,6 +1,7 @@
-//! A chain of middleware whose links are shared.
+//! A middleware chain whose layers are shared through `Arc` instead of being cloned.
 //!
-//! axum's `from_fn` clones everything behind a layer for each request, in each layer, so its cost grows with the square of their number.
+//! In every layer, axum's `from_fn` clones all inner layers for each request, so its cost is quadratic in the number of
+//! layers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Map};
 use tower::{Service, ServiceExt as _};
 
-/// The rest of the chain. Clones are the same.
+/// The remaining layers of the middleware chain. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Next(Arc<dyn Fn(Request) -> Responding + Send + Sync>);
 
@@ -22,12 +23,12 @@ type Responding = BoxFuture<'static, Response>;
 // === impl Next ===
 
 impl Next {
-    /// The end of a chain.
+    /// Creates the innermost link of a chain, which calls `route`.
     pub(crate) fn to(route: Route) -> Self {
         Self(Arc::new(move |request| route.clone().oneshot(request).map(|Ok(response)| response).boxed()))
     }
 
-    /// Puts a layer in front.
+    /// Wraps the chain in `layer`, which runs before the existing layers.
     #[must_use]
     pub(crate) fn behind<S, F>(self, state: S, layer: fn(State<S>, Request, Self) -> F) -> Self
     where

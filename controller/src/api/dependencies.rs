@@ -1,4 +1,4 @@
-//! What the API needs of the rest of the controller. The wiring gives it.
+//! The traits through which the API uses the rest of the controller. The `wiring` module implements them.
 
 use berth_model::command::{Command, Outcome};
 use berth_model::core::id::{InstanceId, Revision};
@@ -19,27 +19,28 @@ pub use crate::proposer::ProposeError;
 pub use crate::raft::Condition;
 use crate::store::metrics::OfRegion;
 
-/// The one log that all controllers share, and the state it leads to.
+/// The replicated Raft log, and the state that results from applying it.
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
-    /// The newest state that this controller has applied, and those to come. May be behind.
+    /// Returns a subscription to the states that this controller applies. They may lag behind the leader.
     fn views(&self) -> Views;
 
-    /// A state that has everything in it that was acknowledged before this was called.
+    /// Returns a state that includes every write that was acknowledged before this call.
     async fn linearized_view(&self) -> Result<View, Unavailable>;
 
-    /// What a change can be decided by without asking a majority, if there is a leader at hand.
+    /// Returns a state to validate a write on, without a quorum round trip. Returns `None` if no leader is available.
     async fn basis(&self) -> Option<Basis>;
 
-    /// The same without asking the leader, if the local state is probably current.
+    /// Returns a state to validate a write on, without contacting the leader. Returns `None` unless the local state is
+    /// probably current.
     async fn local_basis(&self) -> Option<Basis> {
         None
     }
 
-    /// Puts a command into the log and says what became of it, and at which revision.
+    /// Appends a command to the log, and returns its revision and its outcome.
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError>;
 
-    /// As [`Self::propose`], and refused as if nobody led if the condition does not hold.
+    /// Proposes a command only if `condition` holds. Otherwise it fails with `ProposeError::NoLeader`.
     async fn propose_if(
         &self,
         condition: Condition,
@@ -51,33 +52,32 @@ pub trait Consensus: Send + Sync + 'static {
         Recording::default()
     }
 
-    /// How often the cluster was begun again from what was left of it.
+    /// Returns how many times the Raft cluster has been recovered from a survivor or a backup.
     fn generation(&self) -> u64 {
         0
     }
 
-    /// The newest state that this controller has applied. May be behind.
+    /// Returns the newest state that this controller has applied. It may lag behind the leader.
     fn view(&self) -> View {
         self.views().latest()
     }
 }
 
-/// What a change is decided by. Everything is in it that was acknowledged before, if what is decided is committed on its condition;
-/// otherwise it may be old.
+/// A state to validate a write on, which may be stale. If the write commits under `condition`, the state included every
+/// write that was acknowledged before it.
 pub struct Basis {
-    /// The state.
     pub view: View,
-    /// What the leader checks.
+    /// The condition that the leader checks before it accepts the write.
     pub condition: Condition,
 }
 
-/// The controllers of the cluster.
+/// The membership of the Raft cluster.
 #[async_trait]
 pub trait Membership: Send + Sync + 'static {
-    /// All of them, as this controller knows them.
+    /// Lists all controllers, as seen by this controller.
     async fn controllers(&self) -> Result<Vec<admin::Controller>, Unavailable>;
 
-    /// The keys of every controller, given those of this one.
+    /// Collects the key status of every controller. `own` is the status of this controller.
     async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
         vec![own]
     }
@@ -85,21 +85,21 @@ pub trait Membership: Send + Sync + 'static {
     /// Sets cluster time to the clock of this controller's host. Returns the time before and after.
     async fn reset_time(&self) -> Result<(Timestamp, Timestamp), ProposeError>;
 
-    /// Takes one out for good.
+    /// Removes a controller from the Raft cluster permanently.
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError>;
 }
 
 /// The reconcilers, which run on the leader.
 #[async_trait]
 pub trait Reconcilers: Send + Sync + 'static {
-    /// What each last did, and why.
+    /// Returns the status of each reconciler: what it last did, and why.
     async fn reconcilers(&self) -> Result<Vec<admin::Reconciler>, Unavailable>;
 }
 
-/// Where the output of containers comes from: the agent's session, here or on another controller.
+/// Streams container output from an agent, whose session may be on this controller or on another.
 #[async_trait]
 pub trait LogSource: Send + Sync + 'static {
-    /// Opens the stream that `request` describes, on the agent of this instance. Dropping the stream closes it.
+    /// Opens the log stream that `request` describes on the agent of `instance`. Dropping the stream closes it.
     async fn open(
         &self,
         instance: InstanceId,
@@ -107,10 +107,12 @@ pub trait LogSource: Send + Sync + 'static {
     ) -> Result<BoxStream<'static, Result<agent::LogChunk, Status>>, Unavailable>;
 }
 
-/// The way into containers: through their agent's session, here or on another controller.
+/// Opens exec streams (conduits) into containers through an agent, whose session may be on this controller or on
+/// another.
 #[async_trait]
 pub trait ConduitSource: Send + Sync + 'static {
-    /// Opens the conduit that `request` describes, to the agent of this instance; what comes of it. Dropping that ends it.
+    /// Opens the exec stream that `request` describes on the agent of `instance`, and returns its output. Dropping the
+    /// output ends the stream.
     async fn open(
         &self,
         instance: InstanceId,
@@ -118,66 +120,66 @@ pub trait ConduitSource: Send + Sync + 'static {
         input: mpsc::Receiver<agent::ConduitInput>,
     ) -> Result<BoxStream<'static, Result<agent::ConduitOutput, Status>>, Unavailable>;
 
-    /// Ends the conduit of this id, wherever it goes through; whether there was one.
+    /// Ends the exec stream with this id, on whichever controller it runs. Returns whether it existed.
     async fn end(&self, request_id: &str) -> bool;
 
-    /// Whether a session of AWS's plugin goes on at another controller.
+    /// Returns whether another controller serves this Session Manager session.
     async fn has_channel(&self, session_id: &str) -> bool;
 
-    /// Passes on what comes and goes on a line of its client, until either side ends; whether there is such a session.
+    /// Relays a client's connection to the controller that serves its session, until either side closes. Returns
+    /// whether the session was found.
     async fn resume_channel(&self, session_id: &str, line: Line) -> bool;
 }
 
-/// Who knows what containers use: the agent's session, here or on another controller.
+/// Reads the resource usage of containers from agents, whose sessions may be on this controller or on another.
 #[async_trait]
 pub trait UsageSource: Send + Sync + 'static {
-    /// Asks the agent of this instance.
+    /// Queries the agent of `instance` for resource usage.
     async fn read(
         &self,
         instance: InstanceId,
         question: agent::ReadUsage,
     ) -> Result<agent::Usage, Unavailable>;
 
-    /// What all tasks used lately, as the leader has heard.
+    /// Returns the recent usage samples of all tasks, as reported to the leader.
     async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable>;
 }
 
-/// What the leader has heard from proxies.
+/// The proxy reports that the leader has received.
 #[async_trait]
 pub trait ProxySource: Send + Sync + 'static {
-    /// The health of the targets of a group, or with an empty ARN of all groups. Nothing if the leader does not respond.
+    /// Returns the target health reports for a target group, or for all groups if `arn` is empty. The result is empty
+    /// if the leader does not respond.
     async fn reports(&self, arn: &str) -> Vec<berth_proto::traffic::v1::Report>;
 }
 
-/// Metrics, which every controller keeps.
+/// The metric store, of which every controller has a copy.
 #[async_trait]
 pub trait MetricSource: Send + Sync + 'static {
-    /// Those of a region, by its name.
+    /// Returns the metrics of the region with this name.
     fn of(&self, region: &str) -> OfRegion;
 
-    /// Has all controllers keep minutes. How many there was no room for is the answer.
+    /// Stores per-minute data points on all controllers. Returns how many were dropped for lack of room.
     async fn put(&self, request: peer::StoreMetricsRequest) -> usize;
 }
 
-/// Why a controller was not taken out.
+/// The reason why a controller could not be removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoveError {
-    /// It is not one of the controllers.
     #[error("There is no controller {0:016x}.")]
     Unknown(u64),
-    /// The others would not be enough, as the text says.
+    /// Too few controllers would remain. The text has the details.
     #[error("{0}")]
     Refused(String),
-    /// There is nobody to ask right now.
+    /// The leader or a quorum is unreachable.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
 
-/// A registry, and the secret with the name and the password for it.
+/// An external image registry, and the secret that holds its username and password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registry {
-    /// Its URL.
     pub url: String,
-    /// A secret as `repositoryCredentials` has it: `{"username": …, "password": …}`.
+    /// The name or ARN of a secret in the format of `repositoryCredentials`: `{"username": …, "password": …}`.
     pub secret: String,
 }

@@ -5,6 +5,6 @@ use std::sync::LazyLock;
 use berth_proto::DESCRIPTOR_SET;
 use prost_reflect::DescriptorPool;
 
-/// Clones share its contents.
+/// The decoded protobuf descriptors of the API. Clones of the pool share its contents.
 pub(crate) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time"));

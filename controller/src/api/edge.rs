@@ -1,4 +1,5 @@
-//! The outermost layer: gives every call an id, counts it, and sees that no client gets an error without a reason.
+//! The outermost middleware: assigns each call a request id, records its metrics, and ensures that every error to a
+//! client names an exception.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,24 +16,23 @@ use super::chain::Next;
 use super::error;
 use super::metrics::Metrics;
 
-/// The metadata in which a call's id is returned.
+/// The gRPC metadata key in which the request id is returned.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// Identifies one call in logs, traces and answers. In the extensions of every request behind this layer; one that is
-/// there already is kept.
+/// The id of one call in logs, traces and responses. The `edge` middleware adds it to the extensions of every request
+/// that does not have one yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestId(Arc<str>);
 
-/// What the layer knows.
+/// The state of the [`edge`] middleware.
 #[derive(Clone, Debug)]
 pub(crate) struct Edge {
-    /// Where ids come from.
+    /// The source of random request ids.
     pub(crate) entropy: Entropy,
-    /// What calls are counted in.
     pub(crate) metrics: Metrics,
 }
 
-/// The layer.
+/// Middleware that assigns the request id, records call metrics, and adds missing error reasons.
 pub(crate) async fn edge(
     State((edge, is_throttled)): State<(Edge, IsThrottled)>,
     mut request: Request,
@@ -56,14 +56,14 @@ pub(crate) async fn edge(
     response
 }
 
-/// Whether the limits for clients apply to a request path.
+/// A function that returns whether client rate and concurrency limits apply to a gRPC path.
 pub(crate) type IsThrottled = fn(&str) -> bool;
 
-/// Gives an error that the gRPC library made by itself the reason that it lacks.
+/// Adds an exception name to an error that tonic generated without one.
 fn give_reason(headers: &mut HeaderMap) {
     let Some(bare) = Status::from_header_map(headers) else { return };
     if bare.code() != Code::Ok && bare.details().is_empty() {
-        // What cannot be written as headers stays as it was.
+        // If the new status cannot be encoded as headers, the original error is sent.
         let _ = error::with_reason(&bare).add_header(headers);
     }
 }
@@ -71,12 +71,11 @@ fn give_reason(headers: &mut HeaderMap) {
 // === impl RequestId ===
 
 impl RequestId {
-    /// In the shape of AWS's: a UUID.
+    /// Formats `number` as a UUID, like AWS's request ids.
     pub fn new(number: u128) -> Self {
         Self(uuid(number).into())
     }
 
-    /// Its text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,8 +1,8 @@
-//! The only error table: what the API answers when it does not answer, as gRPC has it and as AWS names it.
+//! The API's error table: maps every failure to a gRPC status code and an AWS exception name.
 //!
-//! Every error carries the name of an AWS exception as the `reason` of a `google.rpc.ErrorInfo`, so that a client tells
-//! errors apart without reading texts, and so that the AWS JSON endpoint needs no table of its own. Errors after which
-//! the same call may work carry a `google.rpc.RetryInfo`.
+//! Every error carries the name of an AWS exception as the `reason` of a `google.rpc.ErrorInfo`. Clients can therefore
+//! distinguish errors without parsing messages, and the AWS JSON endpoint needs no separate table. Retryable errors
+//! also carry a `google.rpc.RetryInfo`.
 
 use std::collections::HashMap;
 
@@ -22,10 +22,10 @@ mod route53;
 mod sns;
 mod stack;
 
-/// The `domain` of every reason.
+/// The `domain` of every `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "berth.ecs";
 
-/// What Cloud Map does not find.
+/// Cloud Map's not-found exceptions, which have HTTP status 404.
 const MISSING: [Exception; 5] = [
     Exception::DiscoveryNamespaceNotFound,
     Exception::DiscoveryNameNotFound,
@@ -34,10 +34,10 @@ const MISSING: [Exception; 5] = [
     Exception::OperationNotFound,
 ];
 
-/// The metadata of a ConflictException's reason that names what is in the way: ARNs, separated by commas.
+/// The `ErrorInfo` metadata key that lists the conflicting resources of a ConflictException, as comma-separated ARNs.
 const RESOURCE_IDS: &str = "resourceIds";
 
-/// The reasons that are no exception of the model, as AWS names them.
+/// AWS exception names for errors that are raised outside the model.
 pub(crate) const UNKNOWN_OPERATION: &str = "UnknownOperationException";
 pub(crate) const SERIALIZATION: &str = "SerializationException";
 pub(crate) const TOO_LARGE: &str = "RequestEntityTooLargeException";
@@ -46,50 +46,48 @@ pub(crate) const INVALID_METRIC: &str = Exception::InvalidParameterValue.name();
 pub(crate) const METRIC_LIMIT: &str = Exception::AlarmLimitExceeded.name();
 pub(crate) const THROTTLING: &str = Exception::Throttling.name();
 
-/// What a caller is told when nobody can say whether the request was carried out.
+/// The error message for a write whose outcome is unknown.
 const UNKNOWN_RESULT: &str = "\
     The result of this request is unknown: it may have been applied, or may still be. Describe the \
      resource before retrying; a request with a clientToken can be retried safely.";
 
-/// Why a call failed.
+/// The reason why an API call failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// It was refused.
+    /// The request was rejected with an AWS exception.
     #[error(transparent)]
     Refused(#[from] ApiError),
-    /// The caller did not prove who it is.
+    /// Authentication failed.
     #[error(transparent)]
     Unauthenticated(#[from] Unauthenticated),
-    /// There is nobody to ask right now.
+    /// The leader, a quorum or an agent is unreachable.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The log did not take the command, or the state did not.
+    /// The command could not be proposed, or the state machine rejected it.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The command was carried out, and this controller has not seen it yet.
+    /// The command was committed, but this controller has not applied it yet.
     #[error("The request succeeded, but this controller is too far behind to return the result.")]
     Behind,
-    /// The command was carried out, and what it was about was gone before it could be shown.
+    /// The command was applied, but the resource was deleted before the response was rendered.
     #[error("The request succeeded, but {0} was deleted before it could be returned.")]
     Vanished(&'static str),
 }
 
-/// How a caller did not prove who it is.
+/// The reason why authentication failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unauthenticated {
-    /// No key of that id is known.
     #[error("The access key {0} is not known to this cluster.")]
     UnknownKey(String),
-    /// The key is known, and its secret cannot be read with this controller's sealing key.
     #[error("The secret of access key {0} cannot be decrypted: this controller has a different sealing key.")]
     Unreadable(String),
-    /// The temporary credentials are no longer valid.
+    /// The temporary credentials have expired or were revoked.
     #[error("The security token included in the request is expired")]
     SessionExpired,
-    /// The token is not valid.
+    /// The bearer token is missing or invalid.
     #[error("The request was rejected: {0}.")]
     Token(#[from] token::Error),
-    /// The call came past the layer that knows callers.
+    /// The call reached a layer that needs a principal without having been authenticated.
     #[error("The request carries no principal.")]
     NoPrincipal,
 }
@@ -126,7 +124,7 @@ fn refused(refusal: &ApiError) -> Status {
     )
 }
 
-/// The kind that gRPC clients act on.
+/// Returns the gRPC status code for an AWS exception.
 fn code_of(exception: Exception) -> Code {
     match exception {
         Exception::Asg(AsgError::AlreadyExists) => Code::AlreadyExists,
@@ -359,7 +357,8 @@ fn proposed(error: &ProposeError) -> Status {
     }
 }
 
-/// What is left of a rejection after validating again did not help: a race that was lost too often, or a defect.
+/// Converts a rejection that remained after revalidation into a status. The request either lost too many races with
+/// concurrent writes, or hit a bug.
 fn rejected(rejection: &Rejection) -> Status {
     let lost = |what: &str| {
         let message = format!("{what} was modified concurrently. Try again.");
@@ -378,30 +377,30 @@ fn rejected(rejection: &Rejection) -> Status {
     }
 }
 
-/// A status with a reason.
+/// Builds a status whose `ErrorInfo` has the exception name `reason`.
 fn status(code: Code, reason: &str, message: impl ToString) -> Status {
     Status::with_error_details(code, message.to_string(), ErrorDetails::with_error_info(reason, DOMAIN, []))
 }
 
-/// A status with a reason, after which the same call may work.
+/// Builds a retryable status, with an exception name and a `RetryInfo`.
 fn retry_later(code: Code, reason: &str, message: impl ToString) -> Status {
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, []);
     details.set_retry_info(Some(RETRY_DELAY));
     Status::with_error_details(code, message.to_string(), details)
 }
 
-/// Too many calls or streams at a time.
+/// Returns the error for too many concurrent calls or streams.
 pub(crate) fn throttled() -> Status {
     ApiError::new(Exception::Throttling, "Rate exceeded: too many concurrent requests.").into_status()
 }
 
-/// Too many calls with one access key.
+/// Returns the error for an access key that exceeds its rate limit.
 pub(crate) fn key_throttled() -> Status {
     ApiError::new(Exception::Throttling, "Rate exceeded: too many requests for this access key.")
         .into_status()
 }
 
-/// A client of WatchEvents that was too slow.
+/// Returns the error for a `WatchEvents` client that read too slowly and missed events.
 pub(crate) fn lagged() -> Status {
     status(
         Code::DataLoss,
@@ -410,12 +409,12 @@ pub(crate) fn lagged() -> Status {
     )
 }
 
-/// The reason to add to an error that the gRPC library made by itself, which names none.
+/// Adds an exception name to an error that tonic generated without one.
 pub(crate) fn with_reason(bare: &Status) -> Status {
     let (reason, message) = match bare.code() {
         Code::Unimplemented => (UNKNOWN_OPERATION, "Unknown operation."),
         Code::OutOfRange => (Exception::InvalidParameter.name(), bare.message()),
-        // What the library calls internal is a message that it could not read.
+        // tonic reports a message that it could not decode as `Internal`.
         Code::Internal => (SERIALIZATION, bare.message()),
         _ => (Exception::Server.name(), bare.message()),
     };
@@ -423,18 +422,18 @@ pub(crate) fn with_reason(bare: &Status) -> Status {
     status(code, reason, message)
 }
 
-/// What a status says to a client that is told exceptions by name.
+/// The AWS exception in a gRPC status, for clients of the AWS protocols.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
-    /// The exception, as AWS names it.
+    /// The name of the AWS exception.
     pub(crate) name: String,
-    /// For people.
+    /// The human-readable message.
     pub(crate) message: String,
-    /// ARNs of what is in the way.
+    /// The ARNs of the conflicting resources.
     pub(crate) resource_ids: Vec<String>,
 }
 
-/// The exception in a status.
+/// Extracts the AWS exception from a gRPC status.
 pub(crate) fn refused_of(status: &Status) -> Refused {
     let reason = status.get_details_error_info();
     let ids = reason.as_ref().and_then(|reason| reason.metadata.get(RESOURCE_IDS));
@@ -445,12 +444,12 @@ pub(crate) fn refused_of(status: &Status) -> Refused {
     }
 }
 
-/// The HTTP status of an exception: ECS answers 400 to whatever is the caller's doing.
+/// Returns the HTTP status for an exception name. As in ECS, client errors are 400 by default.
 pub(crate) fn http_status(reason: &str) -> http::StatusCode {
     match reason {
         TOO_LARGE => http::StatusCode::PAYLOAD_TOO_LARGE,
         name if name == Exception::Server.name() => http::StatusCode::INTERNAL_SERVER_ERROR,
-        // Cloud Map tells them apart. Source: its API model, `httpStatusCode`.
+        // Cloud Map uses distinct HTTP statuses for its errors. Source: its API model, `httpStatusCode`.
         name if MISSING.iter().any(|missing| missing.name() == name) => http::StatusCode::NOT_FOUND,
         name if name == Exception::AlarmNotFound.name() => http::StatusCode::NOT_FOUND,
         name if name == Exception::DiscoveryInUse.name() => http::StatusCode::CONFLICT,
@@ -458,9 +457,8 @@ pub(crate) fn http_status(reason: &str) -> http::StatusCode {
     }
 }
 
-/// Turning what the model refuses into what a handler returns.
+/// Converts an error, such as a validation error of the model, into the gRPC status that a handler returns.
 pub(crate) trait IntoStatus {
-    /// The status of it.
     fn into_status(self) -> Status;
 }
 

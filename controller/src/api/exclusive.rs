@@ -1,4 +1,4 @@
-//! One lock for each key, which exists only while it is held or waited for.
+//! Per-key async locks. A lock exists only while a task holds it or waits for it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -6,14 +6,14 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The locks.
+/// A set of async locks, one for each key.
 #[derive(Default)]
 pub(crate) struct Exclusive(Mutex<HashMap<String, Weak<Semaphore>>>);
 
 // === impl Exclusive ===
 
 impl Exclusive {
-    /// Waits until nobody else holds the key. Dropping the result releases it.
+    /// Acquires the lock for `key`, waiting if it is held. Dropping the permit releases it.
     pub(crate) async fn lock(&self, key: String) -> OwnedSemaphorePermit {
         self.semaphore(key).acquire_owned().await.expect("it is never closed")
     }

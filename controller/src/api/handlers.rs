@@ -1,4 +1,5 @@
-//! What all handlers do: read a linearizable view, validate, propose, and answer from the state that came of it.
+//! The read and write path of all handlers: read a linearizable view, validate, propose, and respond from the resulting
+//! state.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -29,32 +30,32 @@ use crate::region::Chosen;
 
 pub(crate) use super::scope::InCluster;
 
-/// Implements every service of the API. Clones are the same.
+/// Implements every service of the API. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Handlers(Arc<Shared>);
 
-/// What handlers share.
+/// The state that all handlers share.
 pub(crate) struct Shared {
     pub(crate) parts: Parts,
     pub(crate) load: Load,
     pub(crate) authenticator: Arc<Authenticator>,
-    /// Sessions whose data channel is at this controller.
+    /// The Session Manager sessions whose data channel this controller serves.
     pub(crate) sessions: Sessions,
-    /// Who vouches for those who have no key.
+    /// The signing keys of OpenID Connect providers, for callers without an access key.
     pub(crate) providers: Providers,
     /// Limits concurrent GetMetricData calls.
     pub(crate) metric_reads: Arc<Semaphore>,
-    /// Limits the blobs that are being sent to agents.
+    /// Limits the number of blobs that are sent to agents concurrently.
     pub(crate) image_downloads: Arc<Semaphore>,
-    /// Limits those together with the ones that wait.
+    /// Limits the total of active and queued blob downloads by agents.
     pub(crate) image_download_requests: Arc<Semaphore>,
-    /// The downloads of the pull-through cache.
+    /// Locks that prevent duplicate concurrent downloads by the pull-through cache.
     pub(crate) fetches: Exclusive,
-    /// For calls to the API itself. Set once the routes exist.
+    /// The transport for the controller's calls to its own API. Set once the routes exist.
     pub(crate) transport: OnceLock<Weak<dyn Transport>>,
 }
 
-/// Who calls, and in which region; `None` is the deployment's own.
+/// The principal and the region of a call. A `region` of `None` is the installation's home region.
 struct Caller {
     principal: Principal,
     region: Option<Region>,
@@ -62,38 +63,37 @@ struct Caller {
     is_linearized: bool,
 }
 
-/// What a handler returns.
+/// The result type of every gRPC handler.
 pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
-/// A change that was made.
+/// The result of a write, from which the handler renders its response.
 pub(crate) struct Done<T, S = State> {
-    /// What the answer is about.
+    /// The value that validation returned, which identifies the resource in the response.
     pub(crate) subject: T,
-    /// What became of the command.
+    /// The outcome of applying the command.
     pub(crate) outcome: Outcome,
-    /// The state by which it was decided.
+    /// The state on which the request was validated.
     pub(crate) before: Arc<S>,
-    /// A state with the change in it.
+    /// A state that includes the change.
     pub(crate) view: Arc<S>,
 }
 
-/// As [`Done`], without what the answer is about.
+/// The result of a write: [`Done`] without its `subject`.
 struct Made {
     outcome: Outcome,
     before: View,
     view: View,
 }
 
-/// Why there is a subject where a command was carried out.
+/// The `expect` message for `subject`, which validation always sets before a write succeeds.
 const DECIDED: &str = "it was decided";
 
-/// What a change comes to, by a state.
+/// A callback that validates a request on a view, and returns the command to propose, if any.
 type Decide<'a> = dyn FnMut(&View, &mut Admission) -> Result<Option<Command>, ApiError> + Send + 'a;
 
 // === impl Handlers ===
 
 impl Handlers {
-    /// Handlers over these parts.
     pub(super) fn new(parts: Parts, load: Load, authenticator: Arc<Authenticator>) -> Self {
         let providers = Providers::new(parts.web.clone());
         Self(Arc::new(Shared {
@@ -110,7 +110,6 @@ impl Handlers {
         }))
     }
 
-    /// What they share.
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.0
     }
@@ -120,7 +119,7 @@ impl Handlers {
         self.0.parts.consensus.view().asg().drivers.clone()
     }
 
-    /// Answers a request that only reads.
+    /// Serves a read-only request from a linearizable view.
     pub(crate) async fn read<Q: InCluster, A>(
         &self,
         request: Request<Q>,
@@ -131,7 +130,8 @@ impl Handlers {
         Ok(Response::new(answer(&request, &caller.select(&view)).map_err(Error::from)?))
     }
 
-    /// As [`Self::read`], for a request whose answer depends on who asks.
+    /// Serves a read-only request like [`Self::read`], but also passes `answer` an `Admission`, for responses that
+    /// depend on the caller.
     pub(crate) async fn read_as<Q: InCluster, A>(
         &self,
         request: Request<Q>,
@@ -143,7 +143,8 @@ impl Handlers {
         Ok(Response::new(answer(&request, &caller.select(&view), &admission).map_err(Error::from)?))
     }
 
-    /// Answers a request that changes something. `answer` gets `None` for what was gone again before it could be shown.
+    /// Serves a write: validates the request, proposes its command, and renders the response with `answer`. The
+    /// resource may already be deleted in the state that `answer` gets.
     pub(crate) async fn change<Q: InCluster, T: Send, A>(
         &self,
         request: Request<Q>,
@@ -161,7 +162,7 @@ impl Handlers {
         Ok(Response::new(answer(subject.expect(DECIDED), &caller.select(&made.view))?))
     }
 
-    /// As [`Self::change`], for a request that may come to nothing to change.
+    /// Serves a write like [`Self::change`], but validation may find that there is nothing to change.
     pub(crate) async fn decide<Q: InCluster, T: Send, A>(
         &self,
         request: Request<Q>,
@@ -181,14 +182,14 @@ impl Handlers {
     }
 }
 
-/// The caller of a request, and the request itself.
+/// Splits a request into its caller and its message.
 fn open<Q: InCluster>(request: Request<Q>) -> Result<(Caller, Q), Error> {
     let (_metadata, extensions, request) = request.into_parts();
     let caller = Caller::of(&extensions, Q::Scope::IS_REGION, request.cluster())?;
     Ok((caller, request))
 }
 
-/// Adds the cluster that a request is about to its span.
+/// Records the request's ECS cluster in the current tracing span.
 pub(crate) fn note_cluster(cluster: Option<&str>) {
     if let Some(cluster) = cluster {
         Span::current().record("cluster", cluster);
@@ -198,7 +199,7 @@ pub(crate) fn note_cluster(cluster: Option<&str>) {
 // === impl Caller ===
 
 impl Caller {
-    /// Who made a request about this cluster.
+    /// Reads the caller from a request's extensions, and records `cluster` in the tracing span.
     fn of(extensions: &Extensions, is_of_region: bool, cluster: Option<&str>) -> Result<Self, Error> {
         note_cluster(cluster);
         let principal = extensions.get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
@@ -206,7 +207,7 @@ impl Caller {
         Ok(Self { principal, region, is_linearized: extensions.get::<Linearized>().is_some() })
     }
 
-    /// The part of the state that the request is about.
+    /// Returns the part of the state that the request is scoped to: the caller's region or the whole installation.
     fn select<S: Scope>(&self, whole: &View) -> Arc<S> {
         S::select(whole, self.region.as_ref())
     }
@@ -215,24 +216,26 @@ impl Caller {
 // === impl Shared ===
 
 impl Shared {
-    /// The state of a region that has everything in it that was acknowledged before this was called.
+    /// Returns the state of a region, including every write that was acknowledged before this call.
     pub(crate) async fn linearized_view(&self, region: Option<&Region>) -> Result<RegionView, Error> {
         Ok(self.installation().await?.in_region(region))
     }
 
-    /// The same for the whole installation.
+    /// Returns the state of the whole installation, including every write that was acknowledged before this call.
     pub(crate) async fn installation(&self) -> Result<View, Error> {
         Ok(self.parts.consensus.linearized_view().await?)
     }
 
-    /// The same for a caller, whose key may have been authenticated by an older state.
+    /// Returns a linearizable view, and checks that the caller's key is not revoked in it. Authentication may have used
+    /// an older state.
     async fn view_for(&self, caller: &Caller) -> Result<View, Error> {
         let view = self.parts.consensus.linearized_view().await?;
         caller.principal.check_not_revoked(&view)?;
         Ok(view)
     }
 
-    /// The cheapest state to validate a write on, and the condition under which it is current, unless that is certain.
+    /// Returns the cheapest state to validate a write on, and the condition under which that state is current. There is
+    /// no condition if it is known to be current.
     async fn first_view(&self, caller: &Caller) -> Option<(View, Option<Condition>)> {
         let consensus = &self.parts.consensus;
         if caller.is_linearized {
@@ -248,22 +251,23 @@ impl Shared {
         self.parts.consensus.basis().await.map(|Basis { view, condition }| (view, Some(condition)))
     }
 
-    /// The time of day.
+    /// Returns the current wall-clock time.
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())
     }
 
-    /// The time by the host's clock, for the expiry of credentials.
+    /// Returns the time of the host's clock, which decides when credentials expire.
     pub(crate) fn host_now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.parts.clock.host().unix_ms())
     }
 
-    /// Carries out what `decide` makes of the newest state. When somebody else was faster, it decides again.
+    /// Runs `decide` on the newest state and proposes its command. If a concurrent write conflicts, it validates again
+    /// and retries.
     async fn carry_out(&self, caller: &Caller, decide: &mut Decide<'_>) -> Result<Made, Error> {
         let seed = self.parts.entropy.u128();
         let region = caller.region.as_ref();
         let mut lost = 0;
-        // Whether the leader still is one need not be asked: the log tells, if there is something to write.
+        // A write needs no quorum read to confirm the leader: committing its entry confirms the leader.
         let mut basis = self.first_view(caller).await;
         loop {
             let (view, condition) = match basis.take() {
@@ -275,7 +279,8 @@ impl Shared {
             let mut admission = self.admission(caller, &view, seed);
             let command = match (decide(&view, &mut admission), condition) {
                 (Ok(Some(command)), _) => command,
-                // There is nothing by which the log could tell.
+                // Without a command, no commit can confirm that the view was current. Validate again on a linearizable
+                // view.
                 (_, Some(_)) => continue,
                 (Ok(None), None) => {
                     let before = view.clone();
@@ -303,7 +308,8 @@ impl Shared {
                     debug!(lost, "a concurrent request took the capacity; retrying placement");
                 }
                 Ok((revision, outcome)) => {
-                    // The response shows what the request did, not what planners have made of it since.
+                    // Respond from the first state that includes the write, so that later changes by reconcilers are
+                    // not shown.
                     let newest = self.caught_up(revision).await?;
                     let after = recording.first_with(revision).unwrap_or(newest);
                     return Ok(Made { outcome, before: view, view: after });
@@ -320,20 +326,20 @@ impl Shared {
     fn admission(&self, caller: &Caller, whole: &View, seed: u128) -> Admission {
         let view = whole.in_region(caller.region.as_ref());
         Admission {
-            // What is in the state is not younger than what comes after it.
+            // A new timestamp must not be earlier than any timestamp in the state.
             now: self.now().max(self.parts.consensus.view().newest()),
             ids: Ids::from_seed(seed),
             principal: caller.principal.arn(view.scope()),
             traceparent: telemetry::traceparent(),
             domain: self.parts.traffic_domain.clone(),
             has_issuer: self.parts.issues_certificates,
-            // Those of other regions would not see who has them.
+            // Only the home region allocates virtual IPs, because other regions cannot see which addresses are taken.
             pool: view.region().map_or_else(|| self.parts.pool.clone(), |_| Pool::default()),
             installation: Arc::clone(whole),
         }
     }
 
-    /// The local state of everything, once it is at this revision.
+    /// Waits until the local state has reached `revision`, and returns it.
     pub(crate) async fn caught_up(&self, revision: Revision) -> Result<View, Error> {
         let mut views = self.parts.consensus.views();
         let reached = views.wait_for(|view| view.revision() >= revision);
@@ -344,20 +350,24 @@ impl Shared {
     }
 }
 
-/// How many tasks a command starts.
+/// Returns the number of tasks that a command starts.
 fn tasks_of(command: &Command) -> usize {
     if let Command::StartTasks(start) = command { start.tasks.len() } else { 0 }
 }
 
-/// Whether nothing came of a command that was to start tasks, because where they were placed there is no room any more.
-/// Elsewhere there may be. When only some were refused, the caller learns which: the others run already.
+/// Returns whether all tasks of a command were rejected because their instances have filled up, so that placement
+/// should be retried. A partial rejection is reported to the caller instead, because the other tasks have already
+/// started.
 fn started_none(outcome: &Outcome, tasks: usize) -> bool {
     matches!(outcome, Outcome::Started { refused } if !refused.is_empty() && refused.len() == tasks)
 }
 
-/// Terraform changes the policies of a role and the tags of an Auto Scaling group in parallel, and one request wins each round.
+/// Returns whether a command often conflicts with concurrent requests, and so needs more retries. For example,
+/// Terraform changes a role's policies and an Auto Scaling group's tags in parallel, and only one request wins each
+/// round.
 fn is_contended(command: &Command) -> bool {
-    // So it does with the listeners and rules of a load balancer, the filters of a log group and the groups of an application.
+    // Terraform also changes a load balancer's listeners and rules, a log group's filters and an application's
+    // deployment groups in parallel.
     if matches!(command, Command::Elb(_) | Command::PutLogGroup(_) | Command::CodeDeploy(_)) {
         return true;
     }
@@ -373,12 +383,12 @@ fn is_contended(command: &Command) -> bool {
     }
 }
 
-/// How often it is decided again on a newer state, which may come to something else.
+/// Returns how many times a request may be revalidated on a newer state after this rejection.
 fn races(rejection: &Rejection, is_contended: bool) -> usize {
     match rejection {
         Rejection::Stale { .. } if is_contended => RACES_PER_REGISTRATION,
         Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
-        // One of those that race has it each time.
+        // Only one of the concurrent registrations gets the revision number in each round.
         Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,
         Rejection::Refused(_) | Rejection::Malformed(_) => 0,
     }

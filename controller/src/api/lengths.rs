@@ -1,7 +1,7 @@
 //! Enforces the maximum lengths of AWS's API models, and Berth's limits on the size and depth of a request.
 //!
-//! Every protocol reaches the handlers as protobuf, so this is the one place for all of them. It reads the encoded
-//! request: nothing oversized is decoded. Minimum lengths and patterns are left to the model.
+//! Every protocol reaches the handlers as protobuf, so this one check covers all of them. It inspects the encoded
+//! request, so an oversized request is never decoded. Minimum lengths and patterns are checked by the model.
 
 use std::sync::LazyLock;
 
@@ -19,7 +19,8 @@ use walk::Violation;
 
 use super::error::IntoStatus as _;
 
-/// The layer. It names the check that the server runs once the request has arrived.
+/// Returns the layer that attaches an operation's length check to the request. The server runs the check once the body
+/// has arrived.
 pub(super) fn layer() -> MapRequestLayer<fn(Request) -> Request> {
     LazyLock::force(&TABLE);
     MapRequestLayer::new(|mut request| {
@@ -30,7 +31,7 @@ pub(super) fn layer() -> MapRequestLayer<fn(Request) -> Request> {
     })
 }
 
-/// Any bytes as the request of any operation: they pass or are rejected. Returns whether they passed.
+/// Fuzz target: checks arbitrary bytes as the request of the operation at index `place`. Returns whether they passed.
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(place: u16, message: &[u8]) -> bool {
     let operation = TABLE.operations.values().nth(usize::from(place) % TABLE.operations.len());
@@ -43,7 +44,7 @@ impl Check for Operation {
     fn check(&self, message: &[u8]) -> Result<(), Status> {
         let Err(violation) = walk::request(self, message) else { return Ok(()) };
         let path = match &violation {
-            // The same status as the decoder's.
+            // Return the same status as the protobuf decoder would.
             Violation::Malformed(_) | Violation::Truncated => {
                 return Err(Status::internal(violation.to_string()));
             }
@@ -54,7 +55,7 @@ impl Check for Operation {
     }
 }
 
-/// The exception that the service's own validation uses for this member.
+/// Returns the exception that the service's own validation uses for the field at `path`.
 fn exception(operation: &Operation, path: &str) -> Exception {
     match (operation.package.as_str(), path) {
         ("iam", "AssumeRolePolicyDocument" | "PolicyDocument") => Exception::LimitExceeded,
@@ -70,7 +71,7 @@ fn exception(operation: &Operation, path: &str) -> Exception {
         ("cloudwatch", _) => Exception::InvalidParameterValue,
         ("discovery", _) => Exception::InvalidInput,
         ("sns", _) => berth_model::core::error::SnsError::InvalidParameter.into(),
-        // The query protocol renames it to ValidationError.
+        // The query protocol reports this exception as ValidationError.
         _ => Exception::InvalidParameter,
     }
 }

@@ -1,4 +1,4 @@
-//! How much may go on at a time: calls, and streams that stay open.
+//! Limits the number of concurrent calls and of open streams.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{CONCURRENT_CALLS, OPEN_STREAMS};
 
-/// The bounds. Clones share them.
+/// The concurrency limits for calls and streams. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     calls: Arc<Semaphore>,
@@ -22,24 +22,24 @@ pub(crate) struct Load {
 // === impl Load ===
 
 impl Load {
-    /// With the bounds of [`crate::limits`].
+    /// Uses the default limits from [`crate::limits`].
     pub(crate) fn new() -> Self {
         Self::bounded(CONCURRENT_CALLS, OPEN_STREAMS)
     }
 
-    /// With these bounds.
+    /// Uses the given limits on concurrent calls and open streams.
     pub(crate) fn bounded(calls: usize, streams: usize) -> Self {
         Self { calls: Arc::new(Semaphore::new(calls)), streams: Arc::new(Semaphore::new(streams)) }
     }
 
-    /// The right to hold one more stream open, until it is dropped.
+    /// Acquires a permit for one open stream, or fails with a throttling error. Dropping the permit releases it.
     pub(crate) fn open_stream(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.streams).try_acquire_owned().map_err(|_| error::throttled())
     }
 }
 
-/// The layer that bounds clients' calls; agents and controllers are bounded by their number. A call counts until its
-/// answer begins.
+/// Middleware that limits concurrent client calls. A call counts until its response begins. Agents and controllers are
+/// exempt, because their number is limited.
 pub(crate) async fn bound(
     State((load, is_throttled)): State<(Load, IsThrottled)>,
     request: Request,

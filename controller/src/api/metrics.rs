@@ -1,4 +1,4 @@
-//! What is counted of every call: how many of each method, how they ended, and how long they took.
+//! Prometheus metrics of API calls: counts by method and status code, and durations.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ use tonic::Code;
 
 use super::descriptors::POOL;
 
-/// The counters. Clones count into the same.
+/// The metrics of API calls. Clones update the same metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     calls: Family<Call, Counter>,
@@ -36,10 +36,11 @@ struct Method {
 /// Counts a call as in flight until it is dropped.
 pub(crate) struct InFlight(Gauge);
 
-/// 1 ms to 16 s: a write is a few fsyncs, and no call may take longer than a proposal's deadline.
+/// Histogram buckets from 1 ms to 16 s: a write takes a few fsyncs, and no call may take longer than a proposal's
+/// deadline.
 const BUCKETS: [f64; 8] = [0.001, 0.004, 0.016, 0.064, 0.256, 1.024, 4.096, 16.384];
 
-/// The label of paths that are no method of the schema: a caller must not be able to make labels up.
+/// The `method` label for paths that are not in the schema, so that callers cannot create arbitrary label values.
 const OTHER: &str = "other";
 
 static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(methods);
@@ -47,7 +48,7 @@ static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(methods);
 // === impl Metrics ===
 
 impl Metrics {
-    /// Counts into families of this registry.
+    /// Creates the API metrics and registers them in `registry`.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         LazyLock::force(&METHODS);
         let metrics = Self {
@@ -67,13 +68,13 @@ impl Metrics {
         metrics
     }
 
-    /// A call came in.
+    /// Counts a call as in flight until the returned guard is dropped.
     pub(crate) fn begin(&self) -> InFlight {
         self.in_flight.inc();
         InFlight(self.in_flight.clone())
     }
 
-    /// The call of this path was answered.
+    /// Records the status code and the duration of a completed call.
     pub(crate) fn answered(&self, path: &str, code: Code, took: Duration) {
         let method = METHODS.get(path).map_or(OTHER, String::as_str);
         let call = Call { method, code: format!("{code:?}") };
@@ -90,7 +91,7 @@ impl Drop for InFlight {
     }
 }
 
-/// The path of every method of the schema.
+/// Returns the gRPC path of every method in the schema.
 fn methods() -> BTreeSet<String> {
     let mut paths = BTreeSet::new();
     for service in POOL.services() {

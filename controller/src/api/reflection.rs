@@ -9,7 +9,7 @@ use tonic::service::Routes;
 use tonic_reflection::server::Builder;
 use tower::{ServiceExt as _, service_fn};
 
-/// Some clients, including Python's, only know v1alpha.
+/// The versions of the reflection protocol. Some clients, including Python's, support only v1alpha.
 const VERSIONS: [&str; 2] = ["v1", "v1alpha"];
 
 static SERVICES: LazyLock<Router> = LazyLock::new(|| {
@@ -24,7 +24,7 @@ static SERVICES: LazyLock<Router> = LazyLock::new(|| {
     Routes::new(current).add_service(alpha).into_axum_router()
 });
 
-/// Adds the routes of both versions.
+/// Adds the routes of gRPC reflection v1 and v1alpha.
 pub(super) fn add_to(router: Router) -> Router {
     VERSIONS.iter().fold(router, |router, version| {
         let path = format!("/grpc.reflection.{version}.ServerReflection/{{*rest}}");

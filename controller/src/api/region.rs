@@ -1,4 +1,4 @@
-//! The layer that finds out which region a call is in.
+//! Middleware that selects the region of a call.
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -9,8 +9,8 @@ use super::chain::Next;
 use super::error::IntoStatus;
 use crate::region::{Chosen, Regions};
 
-/// Puts the region that a call names into its extensions. A call that has one there already was told so by whoever put
-/// it there, and a call that names none is in the deployment's own.
+/// Puts the region named in a call's metadata into its extensions. A region that is already in the extensions takes
+/// precedence. A call that names no region uses the installation's home region.
 pub(crate) async fn choose(State(regions): State<Regions>, mut request: Request, next: Next) -> Response {
     let named = request.headers().get(METADATA).filter(|_| request.extensions().get::<Chosen>().is_none());
     let Some(named) = named.map(|name| name.to_str().unwrap_or_default().to_owned()) else {

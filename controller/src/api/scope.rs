@@ -1,4 +1,4 @@
-//! The scope of a request: a cluster, a region, or the whole deployment.
+//! The scope of a request: an ECS cluster, a region, or the whole installation.
 //!
 //! The scope selects the view that a handler reads, and is recorded in the trace.
 
@@ -7,23 +7,23 @@ use std::sync::Arc;
 use berth_model::core::id::Region;
 use berth_model::state::{Installation, RegionView, State, View};
 
-/// A request that may name a cluster.
+/// A request type with a declared scope. The request may also name an ECS cluster.
 pub(crate) trait InCluster: Send + Sync {
-    /// What its handler reads: a region's [`State`], or the [`Installation`].
+    /// The state that the request's handler reads: a region's [`State`], or the [`Installation`].
     type Scope: Scope;
 
-    /// The name or ARN in it.
+    /// Returns the cluster name or ARN in the request, if it has one.
     fn cluster(&self) -> Option<&str> {
         None
     }
 }
 
-/// The part of the state that a request is about.
+/// The part of the state that a request reads: one region, or the whole installation.
 pub(crate) trait Scope: Send + Sync + 'static {
-    /// Whether it is a region, and not the installation.
+    /// Whether the scope is one region, as opposed to the whole installation.
     const IS_REGION: bool;
 
-    /// That part, for a request to `region`.
+    /// Selects this scope from the whole state, for a request to `region`.
     fn select(whole: &View, region: Option<&Region>) -> Arc<Self>;
 }
 
@@ -43,7 +43,7 @@ impl Scope for Installation {
     }
 }
 
-/// One of several things that a request is about.
+/// A request paired with the name of one of its several resources.
 impl<Q: Send + Sync> InCluster for (String, Q) {
     type Scope = State;
 }

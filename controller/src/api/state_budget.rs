@@ -1,10 +1,11 @@
 //! The byte budget of the replicated state.
 //!
-//! Every controller holds the whole state in memory, so requests that add to it are rejected once it is too large. Nothing else
-//! is: reads, deletes, updates, planners and agents go on. The log knows nothing of the budget, so it may differ between controllers.
+//! Every controller holds the whole state in memory, so requests that add to it are rejected once it is too large.
+//! Reads, deletes, updates, planners and agents are not affected. The budget is checked before the Raft log, so it may
+//! differ between controllers.
 //!
-//! Measuring reads the whole state. It is done on demand, on a blocking thread, and the requests admitted since then are added
-//! as an estimate. A request waits for a measurement only if that estimate is over the budget.
+//! Measuring the size reads the whole state. It is done on demand, on a blocking thread, and the requests admitted
+//! since then are added as an estimate. A request waits for a measurement only if that estimate is over the budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 
 use super::Consensus;
 
-/// How the names of operations begin that add to the state.
+/// The name prefixes of operations that add to the state.
 const ADDING: &[&str] = &[
     "Add",
     "Allocate",
@@ -42,21 +43,21 @@ const ADDING: &[&str] = &[
     "UploadPart",
 ];
 
-/// Operations with such a name that are always admitted.
+/// Operations that match a prefix in `ADDING`, but are admitted even over the budget.
 const ALWAYS_ADMITTED: &[&str] = &[
-    // Stored outside the state, or in a bounded queue.
+    // These store their data outside the state, or in a bounded queue.
     "CreateLogStream",
     "PutEvents",
     "PutLogEvents",
     "PutMetricData",
-    // Running services need hosts and targets, and an operator needs a key.
+    // Running services must be able to add hosts and targets, and an operator must be able to create a key.
     "CreateAccessKey",
     "CreateJoinToken",
     "RegisterContainerInstance",
     "RegisterInstance",
     "RegisterInstancesWithLoadBalancer",
     "RegisterTargets",
-    // They delete, or must precede a delete.
+    // These delete data, or are needed before a delete.
     "PutBucketLifecycle",
     "PutClusterCapacityProviders",
     "PutLifecyclePolicy",
@@ -65,38 +66,40 @@ const ALWAYS_ADMITTED: &[&str] = &[
     "UpdateSecretVersionStage",
 ];
 
-/// A record is larger than its request: it has ids, times and field names, and encrypted bytes take up to two each.
+/// The estimated overhead of a stored record over its request, for ids, times and field names. Encrypted bytes also
+/// take up to two bytes each.
 const RECORD_BYTES: u64 = 1024;
 const STORED_PER_REQUEST_BYTE: u64 = 2;
 
-/// The pause between two measurements, in multiples of the time that the last took, and its minimum.
+/// The pause between two measurements, as a multiple of the last measurement's duration. It is at least
+/// `SHORTEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 
 const MIB: u64 = 1 << 20;
 
-/// Decides whether the state may grow. Clones are the same.
+/// Decides whether the replicated state may grow. Clones share their measurements.
 #[derive(Clone)]
 pub(crate) struct StateBudget {
     limit_bytes: u64,
     consensus: Arc<dyn Consensus>,
     size: Arc<Mutex<Size>>,
-    /// Taken by the measurement that is running.
+    /// Held while a measurement runs, so that only one runs at a time.
     turn: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Size {
-    /// The last measurement, and the revision that it is of.
+    /// The size of the state at the last measurement, which was taken at `revision`.
     bytes: u64,
     revision: Revision,
-    /// When the next may begin.
+    /// The earliest time for the next measurement.
     due_at: Option<Instant>,
-    /// An estimate of what was admitted since.
+    /// The estimated size of the requests admitted since the last measurement.
     admitted_bytes: u64,
 }
 
-/// Whether the operation at this gRPC path is rejected over the budget.
+/// Returns whether the operation at this gRPC path adds to the state, and so is rejected over the budget.
 pub(super) fn adds_to_state(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     ADDING.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)
@@ -116,7 +119,7 @@ impl StateBudget {
             self.refresh();
             return Ok(());
         }
-        // A measurement that is running finishes first, and may settle it.
+        // Wait for a running measurement first. Its result may make a new one unnecessary.
         if let Ok(turn) = Arc::clone(&self.turn).acquire_owned().await
             && self.may_be_full()
             && (self.is_stale() || self.size().admitted_bytes > 0)
@@ -136,7 +139,7 @@ impl StateBudget {
         Err(ApiError::new(Exception::LimitExceeded, message))
     }
 
-    /// Counts a request that was admitted.
+    /// Adds an admitted request to the estimated size of the state.
     pub(super) fn note(&self, request_bytes: usize) {
         self.size.lock().admitted_bytes += RECORD_BYTES + STORED_PER_REQUEST_BYTE * request_bytes as u64;
     }

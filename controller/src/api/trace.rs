@@ -1,4 +1,4 @@
-//! The innermost layer: a span around every call, below the caller's own when it sent one.
+//! Tracing middleware: wraps every call in a span, as a child of the caller's span if it sent a `traceparent`.
 
 use std::panic::AssertUnwindSafe;
 
@@ -16,14 +16,14 @@ use super::chain::Next;
 use super::edge::RequestId;
 use super::error::IntoStatus;
 
-/// The metadata in which a caller sends the trace it is in.
+/// The gRPC metadata key for the caller's W3C trace context.
 const TRACEPARENT: &str = "traceparent";
 
-/// Calls of controllers among themselves are thousands a second and say little: only a debugger wants to see them.
+/// Controllers make thousands of calls a second to each other, so those are traced only at debug level.
 const PEERS: &str = "/berth.peer.v1.Peers/";
 const BLOBS: &str = "/berth.blob.v1.";
 
-/// The layer.
+/// Middleware that runs the call in a tracing span, and turns a handler's panic into an error response.
 pub(crate) async fn trace(_: State<()>, request: Request, next: Next) -> Response {
     let span = span(&request);
     if let Some(parent) = request.headers().get(TRACEPARENT).and_then(|value| value.to_str().ok()) {
@@ -40,7 +40,7 @@ async fn answer(request: Request, next: Next) -> Response {
     Span::current().record("rpc.grpc.status_code", i32::from(code));
     let elapsed_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     match status {
-        // Nothing that a caller sends may lead here: somebody must look.
+        // No client input should cause an internal error, so log it for the operator to investigate.
         Some(status) if code == Code::Internal && !is_of_the_library(&status) => {
             error!(error = status.message(), "a request failed");
         }
@@ -49,13 +49,13 @@ async fn answer(request: Request, next: Next) -> Response {
     response
 }
 
-/// Our own errors name a reason. An internal error that names none is the gRPC library's, of a message that it could not
-/// read, or that never came because the caller went away.
+/// Returns whether an internal error came from tonic, because a message was undecodable or the caller disconnected
+/// before sending it. Berth's own errors always have details.
 fn is_of_the_library(status: &Status) -> bool {
     status.details().is_empty()
 }
 
-/// A defect in one handler is one caller's failure, not that of every call on its connection.
+/// Returns the response for a handler that panicked. A panic fails only that call, not every call on its connection.
 fn crashed() -> Response {
     ApiError::new(Exception::Server, "The request failed because of an internal error in this controller.")
         .into_status()

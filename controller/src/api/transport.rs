@@ -1,4 +1,5 @@
-//! How the controller calls its own API. The protocol layer implements this, and [`crate::client`] uses it.
+//! The trait through which the controller calls its own API. The protocol layer implements it, and [`crate::client`]
+//! uses it.
 
 use berth_stack::Failure;
 use serde_json::Value;
@@ -6,10 +7,11 @@ use serde_json::Value;
 use super::auth::Principal;
 use crate::region::Chosen;
 
-/// Calls in JSON through the routes and all their middleware. `service` is botocore's name.
+/// Makes in-process API calls with JSON, through the routes and all their middleware. `service` is the service's name
+/// in botocore.
 #[tonic::async_trait]
 pub(crate) trait Transport: Send + Sync {
-    /// Calls an operation. The response of a streaming one is a list of its messages.
+    /// Calls an operation. For a streaming operation, the response is a list of its messages.
     async fn call(
         &self,
         caller: (Principal, Chosen),
@@ -18,12 +20,13 @@ pub(crate) trait Transport: Send + Sync {
         input: &Value,
     ) -> Result<Value, Failure>;
 
-    /// One sentence for each member of `input` that the operation does not have or rejects.
+    /// Returns an error sentence for each field of `input` that the operation does not have or does not accept.
     fn unknown_members(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 
-    /// The members of an operation's request, if it is served.
+    /// Returns the field names of an operation's request, or `None` if the operation is not served.
     fn members(&self, service: &str, operation: &str) -> Option<Vec<String>>;
 
-    /// An encoded message such as `berth.ecs.v1.Task` as events have it: AWS's fields, with times in RFC 3339.
+    /// Converts an encoded message such as `berth.ecs.v1.Task` to the JSON used in events: AWS's field names, with
+    /// times in RFC 3339.
     fn json(&self, message: &str, encoded: &[u8]) -> Value;
 }

@@ -1,8 +1,8 @@
-//! How much each access key calls, and when it last did.
+//! Rate-limits each access key, and tracks when it was last used.
 //!
-//! A key has a bucket of calls that fills at a steady rate; a call takes one out, and when there is none it is refused.
-//! The buckets are this controller's own: a key that spreads its calls over three controllers may call three times as
-//! much. Keys are those of the state, so there are never many.
+//! Each key has a token bucket that refills at a steady rate. A call takes one token, and is throttled if the bucket is
+//! empty. The buckets are local to this controller, so a key that spreads its calls over three controllers gets three
+//! times the rate. Only keys in the state get a bucket, so there are never many.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{KEY_BURST_SECONDS, KEY_USE_RESOLUTION};
 
-/// In the place of a key's id.
+/// The bucket key that all unauthenticated callers share.
 const STRANGERS: &str = "strangers";
 
-/// The memory. Clones share it.
+/// The token bucket and last-use time of each access key. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Usage {
     rate: Rate,
@@ -35,21 +35,21 @@ pub(crate) struct Usage {
 struct Key {
     bucket: Bucket,
     used_at: Timestamp,
-    /// What of `used_at` is in the state already, as far as this controller knows.
+    /// The last `used_at` that this controller has reported for storage in the state.
     noted_at: Option<Timestamp>,
 }
 
 // === impl Usage ===
 
 impl Usage {
-    /// With so many calls a second for each key.
+    /// Creates a limiter that allows each key `calls_a_second` requests per second.
     pub(crate) fn new(calls_a_second: u32, clock: Clock) -> Self {
         let a_second = f64::from(calls_a_second);
         let rate = Rate { a_second, burst: a_second * KEY_BURST_SECONDS };
         Self { rate, clock, keys: Arc::default() }
     }
 
-    /// Takes one call out of the key's bucket. Nothing comes of it when there is none.
+    /// Takes a token from the key's bucket and records the use. Returns false if the bucket is empty.
     fn call(&self, key: &Arc<str>) -> bool {
         let mut keys = self.keys.lock();
         let key = keys.entry(Arc::clone(key)).or_insert_with(|| Key {
@@ -61,7 +61,8 @@ impl Usage {
         key.bucket.take(self.rate)
     }
 
-    /// Uses that the state does not have yet, as far as they are worth a command. Given once.
+    /// Returns the last-use times that need to be written to the state, and marks them as reported. A key is returned
+    /// at most once per `KEY_USE_RESOLUTION`.
     pub(crate) fn take_news(&self) -> Vec<(String, Timestamp)> {
         let mut news = Vec::new();
         for (id, key) in self.keys.lock().iter_mut() {
@@ -76,14 +77,14 @@ impl Usage {
     }
 }
 
-/// The layer that bounds the calls of each key. Agents and controllers are bounded by their number.
+/// Middleware that rate-limits each access key. Agents and controllers are exempt, because their number is limited.
 pub(crate) async fn limit(
     State((usage, is_throttled)): State<(Usage, IsThrottled)>,
     request: Request,
     next: Next,
 ) -> Response {
     let caller = request.extensions().get::<Principal>();
-    // Those who have no key share what one has.
+    // All callers without an access key share one bucket.
     let caller = Some(caller.map_or_else(|| STRANGERS.into(), |caller| Arc::clone(&caller.access_key_id)));
     match caller.filter(|_| is_throttled(request.uri().path())) {
         Some(key) if !usage.call(&key) => error::key_throttled().into_http(),

@@ -1,4 +1,4 @@
-//! The images and S3 objects in a backup: appending them to the state, and putting them back before a restore.
+//! The images and S3 objects in a backup: appends them after the state, and imports them before a restore.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,8 +17,8 @@ use crate::store::blobs::{self, Blobs, ByteStream, Import, StartError, Stored, v
 
 /// Copies the blobs in `backup` into a data directory that is about to be restored from it.
 ///
-/// This runs before the state is restored, so an interrupted restore starts over. A file that is no backup of this cluster is
-/// left for the restore of the state to report.
+/// This runs before the state is restored, so an interrupted restore starts over. If the file is not a backup of this
+/// installation, the restore of the state reports the error.
 pub(crate) async fn restore_blobs(
     backup: Option<&Path>,
     data_dir: Option<&Path>,
@@ -40,7 +40,8 @@ pub(crate) async fn restore_blobs(
     Ok(())
 }
 
-/// The part of a backup after the state. A blob that is lost is left out, so that it does not prevent all backups.
+/// Streams the blob section, which follows the state in a backup. A lost blob is skipped, so that it does not make
+/// every backup fail.
 pub(super) fn section(store: Blobs, referenced: BTreeMap<Digest, u64>) -> ByteStream {
     Box::pin(async_stream::try_stream! {
         let (mut count, mut missing) = (0, 0_u64);
@@ -67,7 +68,8 @@ pub(super) fn section(store: Blobs, referenced: BTreeMap<Digest, u64>) -> ByteSt
     })
 }
 
-/// Reads the file on this thread, because nothing else runs yet.
+/// Imports the blobs of a backup. It reads the file with blocking I/O on this thread, because nothing else is running
+/// yet.
 async fn import(contained: backup::Blobs<BufReader<File>>, data_dir: &Path) -> io::Result<u64> {
     let (contained, import, mut count) = (Arc::new(Mutex::new(contained)), Import::new(data_dir), 0);
     loop {

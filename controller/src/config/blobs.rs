@@ -10,7 +10,7 @@ use crate::store::blobs::{BucketSettings, Settings};
 
 const DISKS: &str = "disks";
 
-// The flags of the blob store. A doc comment would replace the description of the program.
+// The flags of the blob store. This is not a doc comment, because clap would use that as the binary's description.
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "blob")]
 pub(super) struct Args {
@@ -44,7 +44,8 @@ pub(super) struct Args {
     blob_scrub_every: Option<NonZeroDuration>,
 }
 
-/// The settings of the blob store, with defaults filled in. Each is the flag of the same name after `--blob-`.
+/// The settings of the blob store, with defaults filled in. Each field corresponds to the `--blob-*` flag of the same
+/// name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
@@ -62,7 +63,7 @@ pub struct Config {
 // === impl Args ===
 
 impl Args {
-    /// These flags over what a file said.
+    /// Overrides the settings from the file with these flags.
     pub(super) fn over(self, file: Config) -> Config {
         Config {
             store: self.blob_store.unwrap_or(file.store),
@@ -99,7 +100,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What the blob store is started with.
+    /// Returns the settings with which the blob store is started.
     pub fn settings(&self) -> Settings {
         let bucket = self.location().map(|(bucket, prefix)| BucketSettings {
             bucket: bucket.to_owned(),
@@ -118,7 +119,7 @@ impl Config {
         }
     }
 
-    /// Everything that does not fit together.
+    /// Validates the blob store settings, and returns a message for each error.
     pub(super) fn mistakes(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
         if self.store == DISKS {
@@ -145,7 +146,7 @@ impl Config {
         mistakes
     }
 
-    /// The bucket and the prefix.
+    /// Parses `store` into the bucket and the prefix. Returns `None` unless it is a valid `s3://` URL.
     fn location(&self) -> Option<(&str, &str)> {
         let path = self.store.strip_prefix("s3://")?.trim_end_matches('/');
         path.split('/').all(is_name).then(|| path.split_once('/').unwrap_or((path, "")))
@@ -157,7 +158,8 @@ fn is_name(name: &str) -> bool {
         && name.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
 }
 
-/// The S3 client panics on a URL that it cannot parse, so this is stricter than it.
+/// Returns whether `url` is a valid S3 endpoint. The S3 client panics on a URL that it cannot parse, so this check is
+/// stricter than its parser.
 fn is_endpoint(url: &str) -> bool {
     let has_scheme = url.starts_with("http://") || url.starts_with("https://");
     has_scheme

@@ -1,4 +1,4 @@
-//! What the parts of a controller are told, derived from its settings.
+//! Derives the settings of the controller's components from its configuration.
 
 use berth_model::ec2::network::{Addressing, Block, ParseBlockError};
 use berth_model::elbv2::address::Pool;
@@ -9,7 +9,7 @@ use crate::backup::Schedule;
 use crate::raft::Salvage;
 
 impl Config {
-    /// What planners are told.
+    /// Returns the settings of the planners.
     pub fn policy(&self) -> Policy {
         Policy {
             healthy_after: self.task_healthy_after.get(),
@@ -20,7 +20,7 @@ impl Config {
         }
     }
 
-    /// What the cluster is to begin again with, if it is to.
+    /// Returns the source of data for disaster recovery, or `None` unless `--recover` or `--restore` is set.
     pub fn salvage(&self) -> Option<Salvage> {
         match (self.recover, self.restore.clone()) {
             (true, Some(backup)) => Some(Salvage::Either(backup)),
@@ -30,13 +30,13 @@ impl Config {
         }
     }
 
-    /// When backups are written, if they are.
+    /// Returns the backup schedule, or `None` if periodic backups are disabled.
     pub fn backups(&self) -> Option<Schedule> {
         let (every, kept) = (self.backup_every.get(), self.backups_kept);
         self.backup_dir.clone().map(|dir| Schedule { dir, every, kept, images: self.backup_images })
     }
 
-    /// Where tasks get addresses from.
+    /// Returns the addressing settings of the task network.
     pub fn addressing(&self) -> Result<Addressing, String> {
         let range = self.task_network.parse().map_err(|error: ParseBlockError| error.to_string())?;
         let addressing = Addressing {
@@ -48,7 +48,7 @@ impl Config {
         addressing.mistake().map_or(Ok(addressing), Err)
     }
 
-    /// What load balancers get addresses from.
+    /// Returns the pool of virtual IPs for load balancers.
     pub fn pool(&self) -> Result<Pool, ParseBlockError> {
         let block = |text: &String| match text.contains('/') {
             true => text.parse::<Block>(),
@@ -57,7 +57,7 @@ impl Config {
         self.traffic_addresses.iter().map(block).collect::<Result<_, _>>().map(Pool::new)
     }
 
-    /// What consensus is told.
+    /// Returns the Raft settings.
     pub fn consensus(&self) -> crate::raft::Config {
         let defaults = crate::raft::Config::with_election_timeout(self.election_timeout);
         crate::raft::Config {
@@ -68,7 +68,8 @@ impl Config {
         }
     }
 
-    /// Names and addresses that the certificate is for, beyond the one that every certificate has.
+    /// Returns the host names and addresses for this controller's certificate, in addition to the name that all
+    /// certificates have.
     pub fn certificate_names(&self) -> Vec<String> {
         let host =
             self.advertise.rsplit_once(':').map(|(host, _port)| host.trim_matches(['[', ']']).to_owned());

@@ -6,7 +6,7 @@ use super::Config;
 use crate::region::Regions;
 
 impl Config {
-    /// Everything that does not fit together.
+    /// Validates the settings, and returns a message for each error.
     pub(super) fn mistakes(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
         if self.identity.as_os_str().is_empty() {
@@ -25,7 +25,7 @@ impl Config {
                 "instance_lost_after is {given}: below 3s a lost packet looks like a lost host"
             ));
         }
-        // Above a second, a failover outlasts the time after which controllers disconnect their agents.
+        // With a timeout above one second, a failover takes so long that controllers disconnect their agents.
         if !(Duration::from_millis(250)..=Duration::from_secs(1)).contains(&self.election_timeout.get()) {
             let given = self.election_timeout;
             mistakes.push(format!("--election-timeout is {given}: it must be between 250ms and 1s"));
@@ -40,7 +40,7 @@ impl Config {
         if self.registry.is_some() != self.registry_secret.is_some() {
             mistakes.push("--registry and --registry-secret must be used together".into());
         }
-        // Docker takes the first part of an image name for a host only if it has a dot or a port.
+        // Docker treats the first part of an image name as a registry host only if it has a dot or a port.
         let is_host = |host: &str| {
             host.contains(['.', ':']) && !host.contains('@') && host.parse::<http::uri::Authority>().is_ok()
         };

@@ -1,4 +1,4 @@
-//! Flags and files, and what comes of both.
+//! Tests of how flags and the configuration file are merged and validated.
 
 use super::*;
 

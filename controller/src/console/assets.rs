@@ -1,8 +1,9 @@
-//! What the page is made of, packed into this program.
+//! The console's static files, embedded in the binary.
 //!
-//! Files are as they are in `controller/console/`, and nothing is built. Their addresses have a hash of them all in them, so
-//! that a browser asks once for each version. Nothing comes from elsewhere, and no script or style is written into the page but the one
-//! that loads it again when a part did not come: a browser that changes networks loses all that is on its way.
+//! The files in `controller/console/` are served as they are, without a build step. Their URLs contain a hash of all
+//! files, so a browser fetches each version once. Nothing is loaded from other sites. The page has no inline styles and
+//! one inline script, which reloads the page if a file fails to load: a browser that changes networks aborts all
+//! requests in flight.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -20,7 +21,7 @@ use ring::digest::{Context, SHA256, digest};
 
 use super::text;
 
-/// Names and contents.
+/// Embeds console files as pairs of name and contents.
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
         [$(($name, include_bytes!(concat!("../../console/", $name)).as_slice())),*]
@@ -90,15 +91,15 @@ const PAGE: &str = include_str!("../../console/index.html");
 /// Files with these prefixes are loaded by the pages that need them (`libraries.js`).
 const ON_DEMAND: [&str; 2] = ["uplot", "xterm"];
 
-/// Where the page has the addresses of its parts.
+/// Placeholders in `index.html` for the assets' base URL and the module preload links.
 const ROOT: &str = "{assets}";
 const MODULES: &str = "{modules}";
 
-/// The script that is in the page itself, and where. Browsers know it by its hash.
+/// The page's only inline script, and its placeholder. The Content Security Policy allows the script by its hash.
 const BOOT: &str = include_str!("../../console/boot.js");
 const BOOT_PLACE: &str = "{boot}";
 
-/// What else pages and their parts may do.
+/// The Content Security Policy, except for `script-src`, which is appended with the inline script's hash.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 const HEADERS: [(HeaderName, HeaderValue); 4] = [
@@ -117,14 +118,14 @@ struct Assets {
     files: BTreeMap<&'static str, Packed>,
 }
 
-/// A file, and the same compressed.
+/// A static file, in plain and in gzip form.
 struct Packed {
     kind: &'static str,
     plain: Bytes,
     compressed: Bytes,
 }
 
-/// The page itself, which a browser asks for each time.
+/// Serves the console's HTML page, which browsers revalidate on every load.
 pub(super) async fn page(headers: HeaderMap) -> Response {
     let tag = format!("\"{}\"", ASSETS.version);
     if text(&headers, header::IF_NONE_MATCH) == Some(&tag) {
@@ -133,7 +134,8 @@ pub(super) async fn page(headers: HeaderMap) -> Response {
     ASSETS.page.response(&headers, "no-cache", &tag)
 }
 
-/// A part of it. One of another version comes from a controller that is being replaced, and is not kept.
+/// Serves a static file. During an upgrade, a browser may request another version than this controller has, and that
+/// response must not be cached.
 pub(super) async fn asset(Path((version, name)): Path<(String, String)>, headers: HeaderMap) -> Response {
     let Some(file) = ASSETS.files.get(&*name) else { return StatusCode::NOT_FOUND.into_response() };
     let is_same = version == ASSETS.version;

@@ -1,4 +1,5 @@
-//! What a page asks of the API: the operations that AWS clients and `berth` call, as whoever is logged in.
+//! Forwards the console's calls to the API, as the logged-in user. They are the same operations that AWS clients and
+//! the CLI call.
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -16,10 +17,10 @@ use super::login::stranger;
 use super::{Console, REGION, answer, origin, refusal, text};
 use crate::protocol::direct::{self, Answer, Fault};
 
-/// Bytes; what is shorter goes in a few packets anyway.
+/// The minimum response size to compress, in bytes. A shorter response fits in a few packets anyway.
 const WORTH_PACKING: usize = 16 << 10;
 
-/// Calls `/SERVICE/OPERATION` with the JSON in the body. An answer that comes in parts has one on each line.
+/// Calls `/SERVICE/OPERATION` with the JSON request body. A streaming response has one message per line.
 pub(super) async fn call(
     State(console): State<Arc<Console>>,
     Path((service, operation)): Path<(String, String)>,
@@ -47,13 +48,13 @@ pub(super) async fn call(
             let lines = parts.map(line).map(Ok::<_, Infallible>).take_until(end);
             answer(StatusCode::OK, Body::from_stream(lines))
         }
-        // The page would take it for its own login.
+        // The page would interpret a 401 as the end of its own login.
         Err(fault) if fault.status() == StatusCode::UNAUTHORIZED => refusal(StatusCode::FORBIDDEN, &fault),
         Err(fault) => refusal(fault.status(), &fault),
     }
 }
 
-/// Lists of thousands of tasks are megabytes, most of which repeats itself.
+/// Builds a JSON response, with gzip if it is large. Lists of thousands of tasks take megabytes and compress well.
 fn packed(document: Vec<u8>, headers: &HeaderMap) -> Response {
     let unpacks = text(headers, header::ACCEPT_ENCODING).is_some_and(|known| known.contains("gzip"));
     if document.len() < WORTH_PACKING || !unpacks {

@@ -1,7 +1,8 @@
-//! What changes, as it does: a stream of server-sent events from the change feed.
+//! Live updates for the console: a stream of server-sent events from the change feed.
 //!
-//! An event says where to look, and the page asks the API. The id of an event is the revision that it leads to, so a page
-//! that comes back, to whichever controller, says what it has seen; if more has happened, it looks at everything anew.
+//! An event names the resources that changed, and the page then fetches them from the API. An event's id is its state
+//! revision, so a page that reconnects to any controller sends the last revision that it saw. If it has missed changes,
+//! it reloads everything.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -26,37 +27,37 @@ use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
 use crate::protocol::direct::Fault;
 
-/// A type of credential that cannot watch events cannot watch changes either. Each change is then checked by itself.
+/// The stream needs a credential type that may call `WatchEvents`. Each change is then authorised individually.
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";
 
-/// Whether the user may know of a change.
+/// A predicate that returns whether the user is allowed to see a change.
 type IsSeen<'a> = dyn Fn(&Change) -> bool + Sync + 'a;
 
-/// Something that a page may show.
+/// A changed resource that a console page may be showing.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Touched {
     kind: &'static str,
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
-    /// Of a task.
+    /// The task's service, if the resource is a task.
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<String>,
-    /// Of a task.
+    /// The task's container instance, if the resource is a task.
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<String>,
 }
 
-/// What happened since the last event.
+/// The changes since the last server-sent event.
 #[derive(Debug, Default)]
 struct Batch {
     revision: Revision,
     changes: BTreeSet<Touched>,
-    /// So much that it is not worth telling.
+    /// Whether the page must reload everything, because there were too many changes or some were missed.
     is_everything: bool,
 }
 
-/// Tells a page what changes until either has enough.
+/// Streams changes to a console page until the page disconnects, its login ends or the controller shuts down.
 pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) -> Response {
     let headers = request.headers().clone();
     let allowed = origin::check(&headers).and_then(|()| console.principal(&headers)).and_then(|principal| {
@@ -84,7 +85,7 @@ pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) 
         let begun = json!({ "now": console.clock.unix_ms(), "resumed": seen == Some(view.revision()) });
         yield event("begun", view.revision(), &begun);
         let mut revision = view.revision();
-        // Whoever is logged out, or whose key is gone, hears no more.
+        // The stream ends when the login expires or its access key is revoked.
         while console.principal(&headers).is_ok() {
             match timeout(CONSOLE_BEAT, subscription.next()).await {
                 Ok(Ok(first)) => {
@@ -110,7 +111,7 @@ fn event(name: &str, revision: Revision, document: &Value) -> String {
 // === impl Batch ===
 
 impl Batch {
-    /// What happens in the next moment, beginning with `first`.
+    /// Collects `first` and the events that arrive within `CONSOLE_BATCH` after it.
     async fn collect(
         first: Event,
         subscription: &mut Subscription,
@@ -122,7 +123,7 @@ impl Batch {
         let (mut next, end) = (Some(first), Instant::now() + CONSOLE_BATCH);
         while let Some(event) = next {
             batch.add(event, region, is_seen);
-            // Cancel-safe: an event that was not taken is the first of the next batch.
+            // Cancel-safe: an event that was not received in time starts the next batch.
             next = timeout_at(end, subscription.next()).await.ok().and_then(Result::ok);
         }
         batch
@@ -186,7 +187,7 @@ impl Touched {
             Change::Group(name) => touched("group", name),
             Change::Job(key) => touched("schedule", key),
             Change::History => touched("history", &""),
-            // What an agent is told is nothing that a page shows.
+            // The console does not show agent manifests.
             Change::Manifest(_) => return None,
         })
     }

@@ -1,7 +1,7 @@
-//! Who is logged in: a cookie with temporary credentials of an access key, as STS would give them.
+//! Console logins. The login cookie holds temporary credentials for an access key, like those that STS issues.
 //!
-//! Scripts cannot read it. It is sealed with the key that all controllers share, so any of them knows it, also after a
-//! restart; it ends after twelve hours, and with the access key.
+//! Scripts cannot read the cookie. Its session token is encrypted with the key that all controllers share, so any
+//! controller accepts it, even after a restart. It is valid for twelve hours, or until the access key is revoked.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,24 +24,25 @@ use crate::limits::{LOGIN_ADDRESSES, LOGIN_ATTEMPTS, LOGIN_DURATION, LOGIN_PERIO
 use crate::protocol::Transport;
 use crate::protocol::direct::Fault;
 
-/// Logins that failed, by address and period, and links that were used.
+/// The failed logins by client address and period, and the login links that have been used.
 #[derive(Default)]
 pub(super) struct Attempts {
     failed: Mutex<BTreeMap<(i64, IpAddr), u32>>,
     used: Mutex<BTreeMap<String, i64>>,
 }
 
-/// What somebody proves himself with.
+/// The credentials in a login request.
 #[derive(Deserialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 enum Proof {
-    /// An access key.
+    /// An access key and its secret.
     Key { access_key_id: String, secret_access_key: String },
-    /// A token signed with one, which `berth console` puts into the address that it opens. It is good once.
+    /// A token signed with an access key, which `berth console` puts into the URL that it opens. A controller accepts
+    /// it only once.
     Link { token: String },
 }
 
-/// Answers an access key with a cookie.
+/// Verifies the credentials in the request, and sets the login cookie.
 pub(super) async fn login(State(console): State<Arc<Console>>, request: Request) -> Response {
     let (request, body) = request.into_parts();
     let from = request.extensions.get::<TcpConnectInfo>().and_then(|from| from.remote_addr());
@@ -68,7 +69,7 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
     }
 }
 
-/// Takes the cookie away.
+/// Clears the login cookie.
 pub(super) async fn logout(State(console): State<Arc<Console>>, request: Request) -> Response {
     if let Err(fault) = origin::check_change(request.headers()) {
         return refusal(StatusCode::FORBIDDEN, &fault);
@@ -76,7 +77,7 @@ pub(super) async fn logout(State(console): State<Arc<Console>>, request: Request
     with_cookie(answer(StatusCode::OK, "{}"), console.cookie("", 0, request.headers()))
 }
 
-/// Says who is logged in.
+/// Describes the logged-in user.
 pub(super) async fn session(State(console): State<Arc<Console>>, request: Request) -> Response {
     match console.principal(request.headers()) {
         Ok(principal) => answer(StatusCode::OK, console.told(&principal)),
@@ -84,7 +85,7 @@ pub(super) async fn session(State(console): State<Arc<Console>>, request: Reques
     }
 }
 
-/// The answer to whoever is not logged in, as far as this controller can tell.
+/// Returns the response to a request without a valid login: 401, unless the check itself failed with a server error.
 pub(super) fn stranger(fault: &Fault) -> Response {
     let status = Some(fault.status()).filter(StatusCode::is_server_error);
     refusal(status.unwrap_or(StatusCode::UNAUTHORIZED), fault)
@@ -103,7 +104,7 @@ fn not_known() -> Fault {
 // === impl Console ===
 
 impl Console {
-    /// Who is logged in.
+    /// Returns the logged-in user, by verifying the login cookie.
     pub(super) fn principal(&self, headers: &HeaderMap) -> Result<Principal, Fault> {
         if self.feed.view().cluster_id().is_empty() {
             let early = Unavailable("this controller has not joined its cluster yet".into());
@@ -120,7 +121,7 @@ impl Console {
         let rejected =
             |fault: &Fault| self.trail.unauthenticated(None, Some(id), &fault.name, &self.request_id());
         let held = held.map_err(|error| Fault::from(&error.into_status())).inspect_err(rejected)?;
-        // The token goes with every request that is signed with it, and its secret with none.
+        // The token alone is not proof: clients send it with every signed request. The secret is never sent in those.
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
         is_right.then_some(held.principal).ok_or_else(not_known).inspect_err(rejected)
     }
@@ -161,7 +162,8 @@ impl Console {
         format!("{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
     }
 
-    /// Ports of a host share their cookies, and there may be several clusters on it.
+    /// Returns a cookie name that is unique to this installation. Browsers share cookies between the ports of a host,
+    /// which may run several installations.
     fn cookie_name(&self) -> String {
         let view = self.feed.view();
         let cluster: String =
@@ -189,7 +191,7 @@ impl Console {
 // === impl Attempts ===
 
 impl Attempts {
-    /// Refuses whoever was wrong too often of late.
+    /// Rejects a login from an address that has failed too often in the current period.
     fn check(&self, from: IpAddr, now_unix_ms: i64) -> Result<(), Fault> {
         let failed = self.failed.lock().get(&(period(now_unix_ms), from)).copied().unwrap_or_default();
         if failed < LOGIN_ATTEMPTS { Ok(()) } else { Err(Fault::too_many("login attempts")) }
@@ -204,7 +206,8 @@ impl Attempts {
         }
     }
 
-    /// Whether a token is used for the first time. No link is good for as long as it is remembered.
+    /// Marks a login token as used, and returns whether this was its first use. Tokens expire before they are
+    /// forgotten.
     fn use_up(&self, token: String, now_unix_ms: i64) -> bool {
         let (mut used, now) = (self.used.lock(), period(now_unix_ms));
         used.retain(|_, then| *then + REMEMBERED_PERIODS >= now);
@@ -212,7 +215,7 @@ impl Attempts {
     }
 }
 
-/// Tokens are good for a minute or two, clocks that differ included; this is an hour.
+/// Used tokens are remembered for an hour. They are valid for only a minute or two, including clock skew.
 const REMEMBERED_PERIODS: i64 = 60;
 
 fn period(now_unix_ms: i64) -> i64 {

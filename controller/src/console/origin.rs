@@ -1,14 +1,16 @@
-//! Whether a request comes from a page of this console, and not from one of somebody else in the same browser.
+//! Cross-site request forgery checks: a request must come from the console's own pages, not from another site in the
+//! same browser.
 
 use http::{HeaderMap, Uri, header};
 
 use super::text;
 use crate::protocol::direct::Fault;
 
-/// Sent with everything that changes something; a page of another site cannot add it without being asked about first.
+/// The header that every state-changing request must have. A page of another site cannot add it without a CORS
+/// preflight.
 const MARK: &str = "x-berth-console";
 
-/// Refuses what was sent by a page from elsewhere.
+/// Rejects a request from a page of another origin.
 pub(super) fn check(headers: &HeaderMap) -> Result<(), Fault> {
     let is_ours = is_same_site(headers) && is_same_host(headers);
     if is_ours {
@@ -18,7 +20,7 @@ pub(super) fn check(headers: &HeaderMap) -> Result<(), Fault> {
     }
 }
 
-/// The same, for what changes something.
+/// Rejects a state-changing request that fails [`check`] or lacks the console's custom header.
 pub(super) fn check_change(headers: &HeaderMap) -> Result<(), Fault> {
     check(headers)?;
     let missing =
@@ -26,12 +28,13 @@ pub(super) fn check_change(headers: &HeaderMap) -> Result<(), Fault> {
     headers.contains_key(MARK).then_some(()).ok_or_else(missing)
 }
 
-/// What the browser says, if it does.
+/// Returns whether `Sec-Fetch-Site` is `same-origin` or absent.
 fn is_same_site(headers: &HeaderMap) -> bool {
     text(headers, "sec-fetch-site").is_none_or(|site| site == "same-origin")
 }
 
-/// Another port of this host is another origin, and its pages have the same cookies.
+/// Returns whether `Origin` is absent or matches `Host`. The port must match too: pages on another port are another
+/// origin, but get the same cookies.
 fn is_same_host(headers: &HeaderMap) -> bool {
     let Some(origin) = text(headers, header::ORIGIN) else { return true };
     let origin = origin.parse::<Uri>().ok();

@@ -1,6 +1,7 @@
-//! What the logged-in user may do, so that pages can hide what it cannot read and disable what it cannot change.
+//! Checks the logged-in user's permissions, so that pages can hide data that the user cannot read and disable actions
+//! that the user cannot perform.
 //!
-//! These are dry runs of the API's own authorisation. They change nothing and are not in the audit trail.
+//! The checks are dry runs of the API's own authorisation. They change nothing and are not in the audit trail.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::api::authorization::Call;
 use crate::limits::CONSOLE_PROBE_BYTES;
 use crate::protocol::direct::{self, Fault};
 
-/// Takes a list of requests for `/SERVICE/OPERATION`. The response has `null` for each that is allowed, or the denial.
+/// Checks a list of requests for `/SERVICE/OPERATION`. For each request, the response has `null` if it is allowed, and
+/// otherwise the denial.
 pub(super) async fn may(
     State(console): State<Arc<Console>>,
     Path((service, operation)): Path<(String, String)>,
@@ -61,7 +63,8 @@ pub(super) async fn may(
 // === impl Console ===
 
 impl Console {
-    /// Whether the principal may describe what changed. Otherwise it must not learn its name.
+    /// Returns whether the principal may describe the changed resource. If not, the resource's name must not be
+    /// revealed.
     pub(super) fn may_see(&self, principal: &Principal, region: Option<&Region>, change: &Change) -> bool {
         if principal.role == Role::Admin {
             return true;
@@ -131,7 +134,7 @@ impl Console {
                 "/berth.jobs.v1.Jobs/DescribeJob",
                 &berth_proto::jobs::v1::DescribeJobRequest { name: key.to_string() },
             ),
-            // It names nothing.
+            // This change contains no resource name.
             Change::History => true,
             Change::Manifest(_) => false,
         }

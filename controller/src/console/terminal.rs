@@ -1,4 +1,5 @@
-//! A command in a container, on a WebSocket: what is typed and printed as bytes, everything else as JSON.
+//! The console's terminal: runs a command in a container over a WebSocket. Input and output are binary frames, and
+//! control messages are JSON.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,13 +27,13 @@ use crate::conduit::Outputs;
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 use crate::protocol::exec::Opener;
 
-/// How long a page may take to say what it wants.
+/// How long the page may take to send its first message, which names the container and the command.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The largest frame of a page; what is pasted comes in several.
+/// The maximum size of a frame from the page. Long pasted text arrives in several frames.
 const FRAME_BYTES: usize = 64 << 10;
 
-/// What a page says, first all of it, later only how large it is.
+/// A JSON control message from the page. The first has all fields, and later ones only the terminal size.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Said {
@@ -41,13 +42,13 @@ struct Said {
     task: String,
     container: String,
     command: Vec<String>,
-    /// Also in a task that was not run with enableExecuteCommand.
+    /// Whether to run the command even if the task was started without `enableExecuteCommand`.
     force: bool,
     columns: u32,
     rows: u32,
 }
 
-/// Takes a WebSocket of whoever is logged in.
+/// Upgrades a logged-in user's request to a terminal WebSocket.
 pub(super) async fn connect(
     State(console): State<Arc<Console>>,
     upgrade: WebSocketUpgrade,
@@ -91,7 +92,7 @@ impl Console {
             Err(status) => return tell(&mut page, &json!({ "error": status.message() })).await,
         };
         tokio::select! {
-            // Not cancel-safe, and need not be: the end of either is the end of the terminal.
+            // Not cancel-safe, which is fine: the terminal closes when either direction ends.
             () = show(outputs, &mut page) => {}
             () = pass_on(typed, inputs) => {}
         }
@@ -119,7 +120,7 @@ impl Said {
     }
 }
 
-/// Shows what the command prints until it has ended.
+/// Sends the command's output to the page until the command ends.
 async fn show(mut outputs: Outputs, page: &mut SplitSink<WebSocket, Frame>) {
     while let Some(output) = outputs.next().await {
         let output = match output {
@@ -136,7 +137,7 @@ async fn show(mut outputs: Outputs, page: &mut SplitSink<WebSocket, Frame>) {
     }
 }
 
-/// Passes on what is typed, and how large the terminal is, until the page is gone.
+/// Forwards the page's input and terminal size to the command, until the page disconnects.
 async fn pass_on(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<ConduitRequest>) {
     while let Some(Ok(frame)) = typed.next().await {
         let input = match frame {
@@ -151,14 +152,14 @@ async fn pass_on(mut typed: SplitStream<WebSocket>, inputs: mpsc::Sender<Conduit
         };
         let message = conduit_request::Message::Input(ConduitInput { input: Some(input) });
         if inputs.send(ConduitRequest { message: Some(message) }).await.is_err() {
-            // What the command still has to say comes from the other side.
+            // The command accepts no more input. Keep waiting, so that `show` can deliver its remaining output.
             return std::future::pending().await;
         }
     }
 }
 
 async fn tell(page: &mut SplitSink<WebSocket, Frame>, document: &serde_json::Value) {
-    // A page that is gone needs no answer.
+    // Sending fails only if the page has disconnected, so ignore errors.
     let _ = page.send(Frame::Text(document.to_string().into())).await;
     let _ = page.close().await;
 }

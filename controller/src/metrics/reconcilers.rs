@@ -20,7 +20,7 @@ pub(crate) fn register(registry: &mut Registry, current: Current) {
 
 impl Collector for Failures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        // A follower declares the metrics and has no samples.
+        // On a follower, the metrics are declared but have no samples.
         let statuses = self.0.statuses().unwrap_or_default();
         let mut gauge = |name, help, count: fn(&Status) -> usize| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

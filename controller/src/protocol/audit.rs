@@ -1,4 +1,5 @@
-//! Tells the audit trail of requests that fail authentication here, before they reach the API's middleware.
+//! Records requests that fail authentication at the AWS endpoint in the audit trail. They never reach the API's audit
+//! middleware.
 
 use http::{HeaderMap, HeaderValue, header};
 
@@ -8,7 +9,7 @@ use super::target;
 use crate::api::audit::Trail;
 use crate::api::edge::RequestId;
 
-/// The exceptions of failed authentication.
+/// The exception names that mean failed authentication.
 const UNAUTHENTICATED: [&str; 5] = [
     "ExpiredTokenException",
     "IncompleteSignatureException",
@@ -17,7 +18,8 @@ const UNAUTHENTICATED: [&str; 5] = [
     "UnrecognizedClientException",
 ];
 
-/// Who a request claims to be from, and what it asks for. Only JSON names its operation in a header.
+/// The unverified caller and operation in a request's headers. Only the AWS JSON protocol names its operation in a
+/// header.
 pub(super) struct Claim {
     authorization: Option<HeaderValue>,
     target: Option<HeaderValue>,
@@ -33,8 +35,8 @@ impl Claim {
         }
     }
 
-    /// Records the fault if it is a failed authentication. A request with neither header is not an attempt: browsers and
-    /// health checks send those.
+    /// Records the fault if it is a failed authentication. Requests without an `Authorization` or `X-Amz-Target` header
+    /// are ignored, because browsers and health checks send those.
     pub(super) fn report(&self, trail: &Trail, fault: &Fault, id: &RequestId) {
         let is_attempt = self.authorization.is_some() || self.target.is_some();
         if !is_attempt || !UNAUTHENTICATED.contains(&fault.name.as_str()) {

@@ -1,4 +1,4 @@
-//! The body of a request: read up to a limit, and unpacked up to the same limit.
+//! Reads and decompresses request bodies, with the same size limit before and after decompression.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use tokio::time::timeout;
 use super::fault::Fault;
 use crate::limits::{BODY_DEADLINE, DISCARD_DEADLINE, REQUEST_BYTES};
 
-/// What all bodies may take together, which no number of clients changes.
+/// A byte budget that all request bodies share, so that memory use is bounded for any number of clients.
 #[derive(Clone)]
 pub(crate) struct Room(Arc<Semaphore>);
 
-/// A body as it was sent, which is what the signature is over. Its room is that of others once it is dropped.
+/// A request body exactly as it was sent, which the signature covers. Dropping it returns its bytes to the budget.
 pub(crate) struct Collected {
     pub(crate) bytes: Bytes,
     _taken: Option<OwnedSemaphorePermit>,
 }
 
-/// Throws a body away, so that a client that is still sending it hears why it is refused.
+/// Reads and discards a body, so that a client that is still sending it receives the error response.
 pub(crate) async fn discard(body: Body) {
     let mut body = Limited::new(body, REQUEST_BYTES);
     let all = async { while let Some(Ok(_)) = body.frame().await {} };
     let _ = timeout(DISCARD_DEADLINE, all).await;
 }
 
-/// What was packed into it.
+/// Decompresses a body according to its `Content-Encoding`.
 pub(super) fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Fault> {
     match headers.get(header::CONTENT_ENCODING).map(http::HeaderValue::as_bytes) {
         None | Some(b"identity" | b"") => Ok(body),
@@ -58,7 +58,7 @@ impl Room {
         Self(Arc::new(Semaphore::new(bytes)))
     }
 
-    /// All of a body, if it ends in time and there is room for it.
+    /// Reads a whole body. Fails if it arrives too slowly, is too large or exceeds the shared budget.
     pub(crate) async fn collect(&self, body: Body) -> Result<Collected, Fault> {
         let slow = |_| Fault::malformed("Timed out reading the request.");
         timeout(BODY_DEADLINE, self.read(Limited::new(body, REQUEST_BYTES))).await.map_err(slow)?

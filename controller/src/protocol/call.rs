@@ -1,5 +1,4 @@
-//! Calling the API in-process: the bytes of a message in, the bytes of the answer out, through the same routes and
-//! layers as every gRPC call.
+//! Calls the API in-process with encoded protobuf messages, through the same routes and middleware as every gRPC call.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, header};
@@ -16,13 +15,13 @@ use crate::api::auth::grant::Door;
 use crate::api::edge::RequestId;
 use crate::region::Chosen;
 
-/// The flag and the length before a message.
+/// The size of gRPC's message prefix: the compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
-/// The header in which a caller sends the trace it is in.
+/// The header for the caller's W3C trace context.
 const TRACEPARENT: &str = "traceparent";
 
-/// Carries the message out as its caller, if that is known, and gives the answer's bytes.
+/// Calls a unary operation as `caller`, which may be anonymous, and returns the encoded response.
 pub(super) async fn call(
     routes: &Routes,
     operation: &Operation,
@@ -33,7 +32,7 @@ pub(super) async fn call(
     call_with(routes, &operation.path, message, caller, (headers, Extensions::new())).await
 }
 
-/// The same for the method at `path`, whose handler also gets these extensions.
+/// Calls the unary method at `path` like [`call`], and adds `extensions` to the request.
 pub(super) async fn call_with(
     routes: &Routes,
     path: &str,
@@ -55,7 +54,7 @@ pub(super) async fn call_with(
     Ok(frame.split_off(PREFIX_BYTES))
 }
 
-/// The same, while the answer is still to come.
+/// Starts a call and returns its response body without reading it, for streaming operations.
 pub(super) async fn begin(
     routes: &Routes,
     operation: &Operation,
@@ -103,7 +102,7 @@ fn request(
     request
 }
 
-/// Why there is no answer, or no more of it.
+/// Returns the gRPC error in response headers or trailers, if there is one.
 pub(super) fn refused(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }

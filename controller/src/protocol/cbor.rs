@@ -1,4 +1,5 @@
-//! Smithy RPC 2: `POST /service/NAME/operation/OPERATION` with a map in CBOR, which is the JSON of the message in other bytes.
+//! The Smithy RPC v2 CBOR protocol: `POST /service/NAME/operation/OPERATION` with a CBOR map that has the same
+//! structure as the JSON form.
 
 use ciborium::Value as Cbor;
 use http::header::{HeaderName, HeaderValue};
@@ -12,24 +13,24 @@ use super::target;
 use crate::document::Size;
 use crate::services::definition::AwsService;
 
-/// The content type.
+/// The content type of CBOR requests and responses.
 pub(super) const KIND: &str = "application/cbor";
-/// Clients take no answer without it.
+/// The protocol header. Clients reject a response without it.
 const PROTOCOL: (HeaderName, HeaderValue) =
     (HeaderName::from_static("smithy-protocol"), HeaderValue::from_static("rpc-v2-cbor"));
-/// Seconds since 1970. Source: RFC 8949, section 3.4.2.
+/// The CBOR tag for a timestamp in seconds since the Unix epoch. Source: RFC 8949, section 3.4.2.
 const TIME: u64 = 1;
-/// How deep a document may go.
+/// The maximum nesting depth of a CBOR document.
 const DEPTH: usize = 64;
 
-/// The service and the name of the operation in a path.
+/// Parses the service and the operation name from a request path.
 pub(super) fn operation(path: &str) -> Option<(&'static AwsService, String)> {
     let (service, operation) = path.strip_prefix("/service/")?.split_once("/operation/")?;
     let (service, _) = target::of_target(&format!("{service}."))?;
     Some((service, operation.to_owned()))
 }
 
-/// The message in a body.
+/// Converts a CBOR request body into an encoded protobuf message.
 pub(super) fn read(message: Index, body: &[u8]) -> Result<Vec<u8>, Mistake> {
     if body.is_empty() {
         return Ok(Vec::new());
@@ -62,7 +63,7 @@ fn to_json(document: Cbor) -> Result<Value, Mistake> {
     })
 }
 
-/// An answer whose members are those of a JSON document.
+/// Converts a JSON response document into CBOR.
 pub(super) fn write(message: Index, document: &[u8]) -> Vec<u8> {
     let document: Value = serde_json::from_slice(document).expect("our own writer wrote it");
     encode(&object(message, &document))
@@ -95,7 +96,8 @@ fn member(member: &Member, document: &Value) -> Cbor {
     }
 }
 
-/// A value as its kind has it: a number in JSON may be a time, and `2` a double.
+/// Converts a JSON value to CBOR according to its schema type. A JSON number may be a timestamp, and `2` may be a
+/// double.
 fn value(shape: &Shape, document: &Value) -> Cbor {
     let double = || Cbor::Float(document.as_f64().unwrap_or_default());
     match shape {
@@ -109,20 +111,20 @@ fn value(shape: &Shape, document: &Value) -> Cbor {
         Shape::Text | Shape::Bytes | Shape::Enum(_) => {
             Cbor::Text(document.as_str().unwrap_or_default().to_owned())
         }
-        // Lists of texts, and documents of which nobody knows what is in them.
+        // Lists of strings and free-form documents have no further schema types, so they are converted directly.
         Shape::Document | Shape::BareList(_) => {
             Cbor::serialized(document).expect("CBOR has all that JSON has")
         }
     }
 }
 
-/// An error.
+/// Encodes an error response body as CBOR.
 pub(super) fn fault(fault: &Fault) -> Vec<u8> {
     let member = |name: &str, value: &str| (Cbor::Text(name.to_owned()), Cbor::Text(value.to_owned()));
     encode(&Cbor::Map(vec![member("__type", &fault.name), member("message", &fault.message)]))
 }
 
-/// The same answer with what clients look for.
+/// Adds the `smithy-protocol` header that clients require.
 pub(super) fn headed(mut response: Response) -> Response {
     let (name, value) = PROTOCOL;
     response.headers_mut().insert(name, value);

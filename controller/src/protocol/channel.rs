@@ -1,8 +1,9 @@
-//! The other end of AWS's session-manager-plugin: a WebSocket for each session that ExecuteCommand or StartSession made.
+//! The server side of AWS's session-manager-plugin: one WebSocket, the data channel, for each session that
+//! ExecuteCommand or StartSession created.
 //!
-//! The token that the plugin sends first says what it may do, so that any controller can take it. A session belongs to the
-//! controller that its plugin connected to first. When the plugin comes back after it lost its connection, any controller
-//! takes it, and passes on what comes and goes.
+//! The plugin first sends a token that records what it may do, so any controller can accept it. A session runs on the
+//! controller that the plugin connected to first. After a lost connection, the plugin can reconnect to any controller,
+//! which relays its frames to the session.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -43,22 +44,22 @@ use crate::limits::{CONDUIT_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
 use crate::line::Line;
 use crate::region::{Chosen, Regions};
 
-/// Where data channels are, below which is the id of the session.
+/// The URL path of a session's data channel.
 pub(super) const PATH: &str = "/v1/data-channel/{session_id}";
 
-/// How long a client may take to show its token.
+/// How long a client may take to send its token.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The largest frame of a client; it sends about 1 KiB at a time.
+/// The maximum size of a frame from a client. The plugin sends about 1 KiB at a time.
 const FRAME_BYTES: usize = 64 << 10;
 
-/// The data channels of one controller.
+/// Serves the Session Manager data channels of one controller.
 pub(super) struct Channels {
     parts: Parts,
     opening: Semaphore,
 }
 
-/// What they are made of.
+/// The dependencies of [`Channels`].
 pub(super) struct Parts {
     pub(super) routes: Routes,
     pub(super) authenticator: Arc<Authenticator>,
@@ -78,7 +79,7 @@ impl Channels {
         Self { parts, opening: Semaphore::new(OPENING_CHANNELS) }
     }
 
-    /// What a new WebSocket is for.
+    /// Verifies a new WebSocket's token, and then starts its session, resumes it, or relays it to another controller.
     async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, connection: Extensions) {
         let Ok(_opening) = self.opening.try_acquire() else { return };
         let opening = tokio::time::timeout(OPENING_TIMEOUT, opening(&mut socket)).await;
@@ -99,7 +100,7 @@ impl Channels {
         }
     }
 
-    /// Brings a client that comes back to the controller that has its session.
+    /// Relays a reconnecting client to the controller that runs its session.
     fn pass_on(&self, line: Line, session_id: String) {
         let (conduits, token) = (Arc::clone(&self.parts.conduits), self.parts.shutdown.token().clone());
         self.parts.shutdown.spawn("data channel", OnError::Log, async move {
@@ -133,7 +134,7 @@ impl Channels {
     }
 }
 
-/// What a session asks of its client first, and the way to what was granted.
+/// Returns the handshake request for a grant, and a future that opens the granted command or port.
 fn open(
     granted: Granted,
     opener: Opener,
@@ -168,7 +169,7 @@ fn start(
     ConduitStart { cluster, task, container, target, force: false, session_id }
 }
 
-/// Takes a WebSocket.
+/// Upgrades a request to the WebSocket of a data channel.
 pub(super) async fn connect(
     State(channels): State<Arc<Channels>>,
     Path(session_id): Path<String>,
@@ -180,7 +181,7 @@ pub(super) async fn connect(
     upgrade.on_upgrade(move |socket| channels.begin(socket, session_id, connection)).into_response()
 }
 
-/// The first text of a client.
+/// Reads the client's first text frame, which contains its token.
 async fn opening(socket: &mut WebSocket) -> Option<Opening> {
     loop {
         match socket.recv().await?.ok()? {

@@ -1,5 +1,5 @@
-//! The protocols in which AWS clients speak. Each reads a request into a message and writes a message as an answer; what
-//! lies between is the same for all.
+//! The wire protocols of AWS clients. Each converts a request into a protobuf message, and a protobuf response back.
+//! Everything in between is shared.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -17,18 +17,18 @@ use crate::api::edge::RequestId;
 use crate::services;
 use crate::services::definition::AwsService;
 
-/// A protocol.
+/// One of AWS's wire protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
     /// AWS JSON 1.1: the operation in a header, JSON in the body.
     Json,
-    /// The query protocol: a form in the body, XML in the answer.
+    /// The query protocol: a form in the request body, XML in the response.
     Query(Dialect),
-    /// Smithy RPC 2: the operation in the path, CBOR in the body.
+    /// Smithy RPC v2: the operation in the path, CBOR in the body.
     Cbor,
-    /// The operation in the method and the path, JSON in the body.
+    /// REST-JSON: the operation in the HTTP method and the path, JSON in the body.
     RestJson,
-    /// The same with XML.
+    /// REST-XML: the operation in the HTTP method and the path, XML in the body.
     RestXml,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Codec {
 pub(super) type Response = http::Response<Body>;
 
 const TARGET: &str = "x-amz-target";
-/// No operation has a longer name.
+/// The maximum length of an operation name.
 const NAME: usize = 128;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
@@ -50,7 +50,7 @@ const XML: HeaderValue = HeaderValue::from_static("text/xml");
 // === impl Codec ===
 
 impl Codec {
-    /// The protocol of a request, by its headers.
+    /// Detects the protocol of a request from its headers.
     pub(super) fn of(headers: &HeaderMap) -> Self {
         match rest::signed_for(headers) {
             Some("scheduler") => return Self::RestJson,
@@ -65,12 +65,13 @@ impl Codec {
         }
     }
 
-    /// Whether all that comes by it has to be signed: who asks without a key asks by a form.
+    /// Returns whether all requests in this protocol must be signed. Only the query protocol has operations that allow
+    /// anonymous calls.
     pub(super) fn is_signed(self) -> bool {
         !matches!(self, Self::Query(_))
     }
 
-    /// The service and the operation that a request is for.
+    /// Finds the service and the operation that a request calls.
     pub(super) fn operation(
         self,
         request: &Parts,
@@ -91,7 +92,7 @@ impl Codec {
         Some((service, service.operation(&name)?))
     }
 
-    /// The refusal of a request for an operation that there is not.
+    /// Returns the error for a request that names an unknown operation.
     pub(super) fn not_served(self, request: &Parts, body: &[u8]) -> Fault {
         let target =
             || request.headers.get(TARGET).and_then(|target| target.to_str().ok()).map(str::to_owned);
@@ -101,12 +102,12 @@ impl Codec {
             Self::Cbor => request.uri.path().rsplit('/').next().map(str::to_owned),
             Self::RestJson | Self::RestXml => Some(format!("{}:{}", request.method, request.uri.path())),
         };
-        // It comes back to who sent it, and into logs.
+        // The name is echoed to the client and logged, so accept only short, printable ASCII.
         let is_plain = |name: &String| name.len() <= NAME && name.chars().all(|char| char.is_ascii_graphic());
         Fault::not_served(&name.filter(is_plain).unwrap_or_default())
     }
 
-    /// The message in a body.
+    /// Converts a request into the operation's encoded protobuf message.
     pub(super) fn read(self, operation: &Operation, request: &Parts, body: &[u8]) -> Result<Vec<u8>, Fault> {
         Ok(match self {
             Self::Json => json::read(operation.input, body)?,
@@ -121,7 +122,7 @@ impl Codec {
         })
     }
 
-    /// An answer.
+    /// Converts an encoded protobuf response into an HTTP response in this protocol.
     pub(super) fn answer(
         self,
         service: &AwsService,
@@ -155,7 +156,7 @@ impl Codec {
         })
     }
 
-    /// An error.
+    /// Converts a fault into an HTTP error response in this protocol.
     pub(super) fn fault(self, fault: &Fault, id: &RequestId) -> Response {
         let mut response = match self {
             Self::Json => {
@@ -189,7 +190,7 @@ impl Codec {
     }
 }
 
-/// An answer that goes on. There is one protocol for them.
+/// Builds the response of a streaming operation. All protocols use AWS's event stream format for it.
 pub(super) fn stream(operation: &'static Operation, body: Body, id: &RequestId) -> Response {
     let body = event_stream::body(operation, event_stream::messages(body));
     headed(StatusCode::OK, event_stream::KIND, body, id)
@@ -209,7 +210,7 @@ fn headed(status: StatusCode, kind: HeaderValue, body: Body, id: &RequestId) -> 
     response
 }
 
-/// Built when the process starts, so that the first call is as fast as the others.
+/// Builds the schema and the operation tables at startup, so that the first call is not slower than the others.
 pub(super) fn warm_up() {
     let _ = Schema::get();
     for service in services::aws() {

@@ -1,4 +1,4 @@
-//! The link in the confirmation of an SNS subscription: a GET without a signature, which becomes ConfirmSubscription.
+//! Serves the link in an SNS subscription confirmation: an unsigned GET that is translated to ConfirmSubscription.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{Endpoint, serve};
 
 pub(super) async fn confirm(endpoint: State<Arc<Endpoint>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
-    // Of a repeated parameter the first counts, so the query cannot choose another operation.
+    // The first occurrence of a repeated parameter wins, so the query string cannot select another operation.
     let form =
         format!("Action=ConfirmSubscription&Version=2010-03-31&{}", parts.uri.query().unwrap_or_default());
     parts.method = Method::POST;

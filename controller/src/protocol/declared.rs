@@ -1,14 +1,14 @@
-//! The errors that ECS declares for an operation. Clients have a type for these and for no others, so an error that is not among
-//! them goes by the name that every operation has. Source: the API model of 2014-11-13.
+//! The exceptions that ECS declares for each operation. SDKs have types only for those, so an undeclared exception is
+//! reported as ClientException, which every operation declares. Source: the API model of 2014-11-13.
 
 use super::fault::Fault;
 use super::target::Operation;
 use crate::services::definition::AwsService;
 
-/// Every operation declares it.
+/// The fallback exception, which every ECS operation declares.
 const GENERAL: &str = "ClientException";
 
-/// Operations that can be refused with UnsupportedFeatureException.
+/// The operations that declare UnsupportedFeatureException.
 const UNSUPPORTED: [&str; 43] = [
     "AssociateGatewayWithCluster",
     "ContinueServiceDeployment",
@@ -54,7 +54,7 @@ const UNSUPPORTED: [&str; 43] = [
     "UpdateTaskProtection",
     "UpdateTaskSet",
 ];
-/// Operations that cannot be refused with ClusterNotFoundException.
+/// The operations that do not declare ClusterNotFoundException.
 const WITHOUT_CLUSTER: [&str; 30] = [
     "ContinueServiceDeployment",
     "CreateCluster",
@@ -87,7 +87,7 @@ const WITHOUT_CLUSTER: [&str; 30] = [
     "StopServiceDeployment",
     "UpdateGateway",
 ];
-/// Operations that can be refused with ResourceNotFoundException.
+/// The operations that declare ResourceNotFoundException.
 const WITH_RESOURCE: [&str; 7] = [
     "DescribeExpressGatewayService",
     "DescribeGatewayRoute",
@@ -98,7 +98,7 @@ const WITH_RESOURCE: [&str; 7] = [
     "UpdateTaskProtection",
 ];
 
-/// The same fault by a name that clients know for the operation.
+/// Renames an ECS fault to ClientException if the operation does not declare its exception.
 pub(super) fn known(service: &AwsService, operation: &Operation, fault: Fault) -> Fault {
     if service.signing_name != "ecs" || is_declared(&operation.name, &fault.name) {
         return fault;

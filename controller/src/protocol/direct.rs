@@ -1,6 +1,7 @@
-//! Calls in JSON of somebody who is known already, to everything that this schema has: the console's.
+//! JSON calls to any operation of the schema by an already authenticated caller, as the console makes them.
 //!
-//! Members of Berth's own are in them, and Berth's own services can be called. What it may call is the routes' to say.
+//! Unlike the AWS protocols, these calls include Berth's extension fields and Berth's own services. The API's
+//! middleware authorises them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -26,18 +27,18 @@ use crate::region::Chosen;
 pub(crate) use super::body::{Room, discard};
 pub(crate) use super::fault::Fault;
 
-/// What comes back.
+/// The response to a direct call.
 pub(crate) enum Answer {
-    /// A JSON document.
+    /// The JSON document of a unary response.
     Whole(Vec<u8>),
-    /// One after the other, until all have ended.
+    /// The JSON messages of one or more streaming responses, until all streams have ended.
     Parts(BoxStream<'static, Result<Vec<u8>, Fault>>),
 }
 
 static OPERATIONS: LazyLock<BTreeMap<String, Operation>> = LazyLock::new(operations);
 
-/// Calls what is at `path`, such as `/berth.ecs.v1.Services/UpdateService`. Of an operation that answers in parts, the
-/// document may be a list of requests, whose parts then come as they are ready.
+/// Calls the method at `path`, such as `/berth.ecs.v1.Services/UpdateService`. For a streaming operation, `document`
+/// may be a list of requests, whose response streams are then merged.
 pub(crate) async fn call(
     routes: &Routes,
     path: &str,
@@ -76,18 +77,18 @@ pub(crate) async fn call_encoded(
     call::call(routes, operation, message, (Some(principal), region, id, Door::default()), headers).await
 }
 
-/// Encodes a list of requests for the operation at `path`.
+/// Converts a JSON list of requests for the operation at `path` into protobuf messages.
 pub(crate) fn encode(path: &str, document: &[u8]) -> Result<Vec<Vec<u8>>, Fault> {
     let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
     requests(document)?.iter().map(|request| Ok(json::read_value(operation.input, request)?)).collect()
 }
 
-/// Every operation.
+/// Returns every operation that can be called directly.
 pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
     OPERATIONS.values()
 }
 
-/// What decides whether these calls are allowed.
+/// Returns the authoriser that decides whether direct calls are allowed.
 pub(crate) fn authorizer(api: &Api) -> Authorizer {
     api.authorizer(crate::services::operations())
 }
@@ -107,7 +108,8 @@ fn written(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
     Ok(document)
 }
 
-/// All whose messages the schema has whole, by their paths.
+/// Builds the table of operations by gRPC path. It has every method of the full schema, including Berth's extensions,
+/// that is not client-streaming.
 fn operations() -> BTreeMap<String, Operation> {
     let pool = POOL.clone();
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());

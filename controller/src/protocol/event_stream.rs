@@ -1,5 +1,5 @@
-//! Answers that go on: each message of the routes' stream is an event, framed as AWS frames them
-//! (`application/vnd.amazon.eventstream`), its payload in the codec's spelling.
+//! Streaming responses in AWS's event stream format (`application/vnd.amazon.eventstream`). Each message of the gRPC
+//! stream becomes one event with a JSON payload.
 
 use std::convert::Infallible;
 
@@ -16,20 +16,20 @@ use super::fault::Fault;
 use super::json::{self, Times};
 use super::target::Operation;
 
-/// What such an answer is.
+/// The content type of an event stream response.
 pub(super) const KIND: http::HeaderValue =
     http::HeaderValue::from_static("application/vnd.amazon.eventstream");
 
-/// The messages of an answer, one by one.
+/// The encoded protobuf messages of a streaming response.
 pub(super) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// What is left of an answer that is read.
+/// The unread remainder of a gRPC response body.
 struct Rest {
     body: Body,
     buffer: BytesMut,
 }
 
-/// The messages in the body of an answer of the routes.
+/// Splits a gRPC response body into its messages.
 pub(super) fn messages(body: Body) -> Messages {
     let rest = Rest { body, buffer: BytesMut::new() };
     stream::unfold(Some(rest), |rest| async move {
@@ -43,7 +43,7 @@ pub(super) fn messages(body: Body) -> Messages {
     .boxed()
 }
 
-/// The body that carries them to a client.
+/// Builds the event stream body that carries `messages` to an AWS client.
 pub(super) fn body(operation: &'static Operation, messages: Messages) -> Body {
     let first = frame("event", "initial-response", b"{}".to_vec());
     let events = messages.map(|message| match message {
@@ -54,7 +54,7 @@ pub(super) fn body(operation: &'static Operation, messages: Messages) -> Body {
     Body::new(axum::body::Body::from_stream(frames.map(Ok::<_, Infallible>)))
 }
 
-/// A message whose only member names the event.
+/// Encodes a message as an event. The name of its only field is the event type.
 fn event(operation: &Operation, message: &[u8]) -> Bytes {
     let mut document = Vec::with_capacity(message.len() * 2);
     let written = json::write(operation.output, message, Times::EpochSeconds, &mut document).ok();
@@ -100,7 +100,7 @@ impl Rest {
         }
     }
 
-    /// A whole message, if there is one.
+    /// Removes one gRPC message from the buffer, if a complete one has arrived.
     fn take(&mut self) -> Option<Bytes> {
         let length = self.buffer.get(1..PREFIX_BYTES)?.try_into().map(u32::from_be_bytes).ok()?;
         let length = usize::try_from(length).ok()?;

@@ -1,4 +1,4 @@
-//! The way into a container for somebody who is known already.
+//! Opens exec streams (conduits) into containers for an already authenticated caller.
 
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
@@ -15,12 +15,12 @@ use crate::api::authorization::GrantedBy;
 use crate::conduit::Outputs;
 use crate::region::Chosen;
 
-/// Opens conduits as whoever asked for a session.
+/// Opens exec streams on behalf of the principal that requested the session.
 pub(crate) struct Opener {
     pub(crate) routes: Routes,
     pub(crate) region: Chosen,
     pub(crate) principal: Principal,
-    /// Set for a Session Manager session.
+    /// The IAM action that authorised the session. Set only for Session Manager sessions.
     pub(crate) granted_by: Option<GrantedBy>,
     pub(crate) from: Option<TcpConnectInfo>,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Opener {
 // === impl Opener ===
 
 impl Opener {
-    /// Opens a conduit through the API's own routes.
+    /// Opens an exec stream with an in-process `OpenConduit` call, which goes through the API's middleware.
     pub(crate) fn conduit(
         &self,
         start: ConduitStart,

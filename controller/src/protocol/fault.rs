@@ -1,4 +1,4 @@
-//! What an AWS client gets when it does not get an answer, whatever the codec.
+//! The error that an AWS client receives, independent of the wire protocol.
 
 use http::StatusCode;
 use tonic::Status;
@@ -7,14 +7,14 @@ use super::json::Mistake;
 use super::sigv4::Refusal;
 use crate::api::error::{self, Refused};
 
-/// An error on its way to a client.
+/// An error response for an AWS client, before it is encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// The exception, as AWS names it.
+    /// The name of the AWS exception.
     pub(crate) name: String,
-    /// For people.
+    /// The human-readable message.
     pub(crate) message: String,
-    /// ARNs of what is in the way; only ConflictException has them.
+    /// The ARNs of the conflicting resources. Only ConflictException has them.
     pub(crate) resource_ids: Vec<String>,
 }
 
@@ -25,7 +25,7 @@ impl Fault {
         Self { name: name.into(), message: message.into(), resource_ids: Vec::new() }
     }
 
-    /// An operation that Berth does not have.
+    /// Returns the fault for an operation that Berth does not support.
     pub(crate) fn not_served(operation: &str) -> Self {
         match operation {
             "" => Self::new(error::UNKNOWN_OPERATION, "Unknown operation."),
@@ -48,12 +48,12 @@ impl Fault {
         Self::new(error::THROTTLING, format!("Rate exceeded: too many concurrent {what}."))
     }
 
-    /// What the error table says.
+    /// Returns the HTTP status for this exception.
     pub(crate) fn status(&self) -> StatusCode {
         error::http_status(&self.name)
     }
 
-    /// Whether the caller is at fault, which the query protocol tells it.
+    /// Returns whether this is a client error, which the query protocol reports as a `Sender` fault.
     pub(crate) fn is_of_sender(&self) -> bool {
         self.status().is_client_error()
     }

@@ -1,6 +1,8 @@
-//! A form as the JSON of the message that it means: `Filter.1.Value.2=web` is the second value of the first filter.
+//! Converts a URL-encoded form to the JSON of a request message: `Filter.1.Value.2=web` is the second value of the
+//! first filter.
 //!
-//! Places in a list are its order and need not be next to each other. The query protocol has `member` before them, and EC2 has not.
+//! List indexes only set the order and need not be consecutive. The query protocol puts `member` before an index, and
+//! EC2 does not.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +12,12 @@ use serde_json::{Map, Value};
 use super::schema::{Index, Many, Member, Message, Schema, Shape};
 use crate::document::{Size, TooLarge};
 
-/// No name of what is served has more.
+/// The maximum number of dot-separated parts in a parameter name. No supported parameter has more.
 const PARTS: usize = 10;
-/// What says which operation is meant, and whether it is only to be tried.
+/// The parameters that select the operation and request a dry run. They are not fields of the request message.
 const HEAD: [&str; 3] = ["Action", "Version", "DryRun"];
 
-/// What is said under a name, or under the beginning of one.
+/// A node in the tree of dotted parameter names: the value of one name, and the longer names that start with it.
 #[derive(Default)]
 struct Node {
     text: Option<String>,
@@ -28,7 +30,7 @@ enum Part {
     Name(String),
 }
 
-/// The document, and a name that the message does not know.
+/// Converts a form to the JSON document of `message`. Also returns the name of an unknown parameter, if there is one.
 pub(super) fn document(message: Index, form: &[u8]) -> Result<(Value, Option<String>), TooLarge> {
     let mut size = Size::default();
     let (mut root, mut unknown) = (Node::default(), None);
@@ -71,7 +73,7 @@ impl Node {
             };
             match message.by_json_name(&name) {
                 Some(member) => drop(members.insert(name, node.member(member, unknown))),
-                // So clients say that they say nothing.
+                // Clients send an empty value to mean "not set", so an empty unknown parameter is not an error.
                 None if node.is_blank() => {}
                 None if message.absent(&name).is_some() => drop(members.insert(name, node.texts())),
                 None => *unknown = Some(name),
@@ -80,7 +82,7 @@ impl Node {
         Value::Object(members)
     }
 
-    /// All texts in it, as nested lists.
+    /// Returns all values of this node and its descendants, as nested lists.
     fn texts(&self) -> Value {
         self.text.iter().cloned().map(Value::String).chain(self.parts.values().map(Self::texts)).collect()
     }
@@ -93,9 +95,9 @@ impl Node {
         match (member.many, &self.text) {
             (Many::One, _) => self.value(&member.shape, unknown),
             (Many::Map, _) => self.map(&member.shape, unknown),
-            // So clients write a list that has nothing in it.
+            // Clients encode an empty list as an empty value.
             (_, Some(text)) if text.is_empty() => Value::Array(Vec::new()),
-            // What is no list is refused where every wrong kind is.
+            // A scalar where a list belongs stays a string, which the JSON reader rejects like any other type mismatch.
             (_, Some(text)) => Value::String(text.clone()),
             (_, None) => {
                 let list = self.parts.get(&Part::Name("member".to_owned())).unwrap_or(self);
@@ -104,7 +106,8 @@ impl Node {
         }
     }
 
-    /// `entry.N.key` and `entry.N.value`, or `Name` and `Value`.
+    /// Reads a map from `entry.N.key` and `entry.N.value` parameters. `Name` and `Value` are accepted in place of `key`
+    /// and `value`.
     fn map(&self, shape: &Shape, unknown: &mut Option<String>) -> Value {
         let entries = self.part(&["entry"]).unwrap_or(self).parts.values().filter_map(|entry| {
             let key = entry.part(&["key", "Name"])?.text.clone()?;

@@ -1,13 +1,15 @@
-//! What has to hold for any bytes that anybody sends. Asked by the targets of `fuzz/`, and by tests.
+//! Properties of the protocol decoders that must hold for arbitrary input. The fuzz targets in `fuzz/` and the unit
+//! tests check them.
 
 use super::json::{Times, read, write};
 use super::schema::Schema;
 use super::sigv4::{Authorization, DATE};
 
-/// 2023-11-14T22:13:20Z.
+/// The fixed current time for signature checks: 2023-11-14T22:13:20Z.
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// Any document, as any message: what can be read can be written, and reads the same again. Gives whether it could be read.
+/// Reads `document` as the message that `place` selects, and checks that valid JSON survives a round trip through
+/// protobuf. Returns whether the document was valid.
 pub fn transcoder(place: u16, document: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
@@ -24,7 +26,8 @@ pub fn transcoder(place: u16, document: &[u8]) -> bool {
     true
 }
 
-/// Any form or XML, as any message: it is read or refused. Gives whether it could be read.
+/// Reads arbitrary bytes as XML and as a form, which must not panic. Returns whether they are a valid form for the
+/// message that `place` selects.
 pub fn form(place: u16, form: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
@@ -34,7 +37,8 @@ pub fn form(place: u16, form: &[u8]) -> bool {
     read(index, document.to_string().as_bytes()).is_ok() && unknown.is_none()
 }
 
-/// Any CBOR, as any message: it is read or refused. Gives whether it could be read.
+/// Reads arbitrary bytes as CBOR, which must not panic. Returns whether they are valid for the message that `place`
+/// selects.
 pub fn cbor(place: u16, body: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
@@ -42,7 +46,8 @@ pub fn cbor(place: u16, body: &[u8]) -> bool {
     super::cbor::read(index, body).is_ok()
 }
 
-/// Any signature of any request by whom we do not know: it is refused. Gives whether it could be read.
+/// Checks that an arbitrary signature fails verification against a secret that the sender does not know. Returns
+/// whether the headers could be parsed.
 pub fn signature(value: &str, date: &str, body: &[u8]) -> bool {
     super::s3::fuzz(value, body);
     let Ok(authorization) = Authorization::parse(value) else { return false };
@@ -64,7 +69,7 @@ mod tests {
         SignedHeaders=host;x-amz-date, \
         Signature=99efe71b27b3d0238acf04fca1863f70019b439e9507a2ab088ba0c306b2b7cb";
     const DATE_TIME: &str = "20231114T221320Z";
-    /// What documents and signatures are made of.
+    /// Fragments of JSON and signature syntax that `damage` inserts.
     const PIECES: [&[u8]; 16] = [
         b"{",
         b"}",
@@ -84,7 +89,7 @@ mod tests {
         b"",
     ];
 
-    /// One thing is wrong with it: a byte, a part that is gone or there twice, or a piece of something else.
+    /// Applies one random mutation: flips a bit, deletes or duplicates a range, or inserts one of `PIECES`.
     fn damage(bytes: &mut Vec<u8>, rng: &mut StdRng) {
         if bytes.is_empty() {
             return;
@@ -102,7 +107,7 @@ mod tests {
         }
     }
 
-    /// Documents that are right, one a message of the schema.
+    /// Returns one valid JSON document for each message of the schema.
     fn documents(seed: u64) -> Vec<Vec<u8>> {
         let document = |name: &str| {
             let message = super::super::json::tests::random_message(name, seed);

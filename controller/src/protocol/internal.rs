@@ -1,4 +1,5 @@
-//! The controller's calls to its own API, in the JSON of templates: names in any case, and scalars of any type.
+//! The controller's calls to its own API. Input is JSON as in CloudFormation templates: field names in any case, and
+//! scalars of any type.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -30,13 +31,13 @@ const PACKAGES: [(&str, &str); 6] = [
     ("servicediscovery", "berth.discovery.v1"),
 ];
 
-/// By package and name.
+/// All operations, by protobuf package and operation name.
 static OPERATIONS: LazyLock<BTreeMap<(&str, &str), &Operation>> = LazyLock::new(|| {
     let package = |operation: &'static Operation| Some(operation.path.get(1..)?.rsplit_once('.')?.0);
     direct::all().filter_map(|operation| Some(((package(operation)?, &*operation.name), operation))).collect()
 });
 
-/// The [`Transport`] of a controller.
+/// The [`Transport`] through which a controller calls its own API in-process.
 pub(crate) struct Internal {
     pub(crate) routes: Routes,
     pub(crate) entropy: Entropy,
@@ -115,13 +116,14 @@ fn failure(fault: Fault) -> Failure {
     Failure { code: fault.name, message: fault.message, is_transient }
 }
 
-/// Whether a value stands for one that is not known yet, as in a change set.
+/// Returns whether a value is an unresolved CloudFormation function (`Ref` or `Fn::*`), as in a change set.
 fn is_function(value: &Value) -> bool {
     let is_name = |key: &String| key == "Ref" || key.starts_with("Fn::");
     value.as_object().is_some_and(|object| object.len() == 1 && object.keys().all(is_name))
 }
 
-/// A text as the scalar of this shape. One that cannot be converted is left for the reader to reject.
+/// Converts a string to the scalar type of `shape`. A string that cannot be converted is left for the JSON reader to
+/// reject.
 fn scalar(shape: &Shape, text: &str) -> Value {
     let converted = match shape {
         Shape::Bool => text.to_ascii_lowercase().parse().ok().map(Value::Bool),

@@ -1,6 +1,7 @@
-//! AWS JSON 1.1: objects whose members are those of the schema, times as epoch seconds, and what is absent left out.
+//! The AWS JSON 1.1 encoding: objects have the fields of the schema, timestamps are epoch seconds, and absent fields
+//! are omitted.
 //!
-//! Messages go straight between JSON and their protobuf bytes, which is what the routes take and give.
+//! Messages are transcoded directly between JSON and the protobuf bytes that the gRPC routes accept and return.
 
 pub(super) mod empty;
 mod read;

@@ -1,4 +1,4 @@
-//! Request members that AWS has and the schema lacks. `members.txt` says of each whether it is rejected or ignored.
+//! Request fields that AWS has and the schema lacks. `members.txt` lists whether each is rejected or ignored.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use serde_json::Value;
 
 const TABLE: &str = include_str!("members.txt");
 
-/// A member that AWS has and Berth does not implement.
+/// A request field that AWS has and Berth does not implement.
 #[derive(Clone, Debug)]
 pub(super) struct Absent {
     pub(super) name: &'static str,
-    /// The values that mean what Berth does anyway. None: any value is accepted, and has no effect.
+    /// The accepted values, which match Berth's behaviour anyway. With `None`, any value is accepted and ignored.
     defaults: Option<Vec<&'static str>>,
 }
 
-/// The absent members of each request message, by its full name. Operations that share a message share its members.
+/// Returns the unimplemented fields of each request message, by the message's full name. Operations that share a
+/// message share these fields.
 pub(super) fn by_message(pool: &DescriptorPool) -> BTreeMap<String, Vec<Absent>> {
     let rows: Vec<_> = TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(row).collect();
     let mut absent = BTreeMap::<String, Vec<Absent>>::new();
@@ -30,7 +31,7 @@ pub(super) fn by_message(pool: &DescriptorPool) -> BTreeMap<String, Vec<Absent>>
     absent
 }
 
-/// The package, the operations and the member of a line of the table.
+/// Parses a line of `members.txt` into its package, operations and field.
 fn row(line: &'static str) -> Option<(&'static str, Vec<&'static str>, Absent)> {
     let mut words = line.split_ascii_whitespace();
     let (package, operations) = (words.next()?, words.next()?.split(',').collect());
@@ -41,14 +42,15 @@ fn row(line: &'static str) -> Option<(&'static str, Vec<&'static str>, Absent)> 
 // === impl Absent ===
 
 impl Absent {
-    /// Whether a value asks for nothing that Berth lacks: everything in it is empty, false or a default.
+    /// Returns whether `value` is acceptable for this unimplemented field: the field is ignored, or everything in the
+    /// value is empty, false or a default.
     pub(super) fn accepts(&self, value: &Value) -> bool {
         let Some(defaults) = &self.defaults else { return true };
         match value {
             Value::Null => true,
             Value::Bool(is_set) => !is_set,
             Value::Number(number) => defaults.contains(&number.to_string().as_str()),
-            // A form has only text.
+            // In a form, every value is a string, including `false`.
             Value::String(text) => text.is_empty() || text == "false" || defaults.contains(&text.as_str()),
             Value::Array(items) => items.iter().all(|item| self.accepts(item)),
             Value::Object(members) => members.values().all(|member| self.accepts(member)),

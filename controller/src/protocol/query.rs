@@ -1,4 +1,5 @@
-//! The query protocol: `Action=…&Version=…` in a form, XML in the answer. EC2 speaks a dialect of it.
+//! The AWS query protocol: the request is a form with `Action=…&Version=…`, and the response is XML. EC2 uses its own
+//! dialect.
 
 use form_urlencoded::parse;
 use http::{HeaderMap, StatusCode, header};
@@ -12,26 +13,27 @@ use super::{form, json};
 use crate::api::edge::RequestId;
 use crate::services::definition::AwsService;
 
-/// How answers are written.
+/// The variant of the query protocol, which determines the response format and the error codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// As most services do that have the protocol.
+    /// The standard query protocol, which most services use.
     Common,
-    /// As EC2 does.
+    /// EC2's variant of the query protocol.
     Ec2,
 }
 
 // === impl Dialect ===
 
 impl Dialect {
-    /// By what a request is signed for, which is there also when nothing else of it can be read.
+    /// Selects the dialect by the service in the request's signature, which is available even if the body cannot be
+    /// read.
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let signature = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let is_of_ec2 = signature.is_some_and(|text| text.contains("/ec2/aws4_request"));
         if is_of_ec2 { Self::Ec2 } else { Self::Common }
     }
 
-    /// What an element of a list is called.
+    /// Returns the XML element name of a list item.
     const fn item(self) -> &'static str {
         match self {
             Self::Common => "member",
@@ -39,7 +41,7 @@ impl Dialect {
         }
     }
 
-    /// The name that clients know for an error.
+    /// Returns the error code that query protocol clients expect for the exception `name`.
     fn code(self, name: &str) -> &str {
         match (self, name) {
             (Self::Common, "InvalidSignatureException") => "SignatureDoesNotMatch",
@@ -54,19 +56,20 @@ impl Dialect {
             (Self::Ec2, "InvalidParameterException") => "InvalidParameterValue",
             (Self::Ec2, "ThrottlingException") => "RequestLimitExceeded",
             (Self::Ec2, "ServerException") => "InternalError",
-            // Such as InvalidLaunchTemplateName.NotFoundException.
+            // Qualified codes such as `InvalidLaunchTemplateName.NotFoundException` keep their suffix.
             (Self::Ec2, qualified) if qualified.contains('.') => qualified,
             (_, "MissingAuthenticationTokenException") => "MissingAuthenticationToken",
             (_, "UnknownOperationException") => "InvalidAction",
             (Self::Common, "MissingRequiredParameterException") => "MissingParameter",
-            // CloudWatch, which has a ResourceNotFound of alarms as well.
+            // The suffix stays, because CloudWatch has a separate `ResourceNotFound` code for alarms.
             (Self::Common, "ResourceNotFoundException") => "ResourceNotFoundException",
             (_, other) => other.trim_end_matches("Exception").trim_end_matches("Fault"),
         }
     }
 }
 
-/// Errors of a service whose clients once had this protocol alone, and still know them by the names that they had.
+/// Errors of a service that AWS migrated away from the query protocol. Its clients still identify them by their query
+/// error codes.
 const RENAMED: [&str; 5] = [
     "InvalidParameterValueException",
     "MissingRequiredParameterException",
@@ -75,29 +78,31 @@ const RENAMED: [&str; 5] = [
     "InvalidFormatFault",
 ];
 
-/// The name that such an error had, and who is at fault, for clients of another protocol.
+/// Returns the `x-amzn-query-error` header value (`CODE;Sender` or `CODE;Receiver`) for an error in `RENAMED`, for
+/// clients that use another protocol.
 pub(super) fn renamed(fault: &Fault) -> Option<String> {
     let side = if fault.is_of_sender() { "Sender" } else { "Receiver" };
     RENAMED.contains(&&*fault.name).then(|| format!("{};{side}", Dialect::Common.code(&fault.name)))
 }
 
-/// The service and the name of the operation in a form.
+/// Returns the service and the operation name that a form's `Version` and `Action` select.
 pub(super) fn operation(form: &[u8]) -> Option<(&'static AwsService, String)> {
     let named = |wanted: &str| parse(form).find(|(name, _)| name == wanted).map(|(_, value)| value);
     Some((target::of_version(&named("Version")?)?, named("Action")?.into_owned()))
 }
 
-/// What a form asks for.
+/// Returns the `Action` parameter of a form.
 pub(super) fn action(form: &[u8]) -> Option<String> {
     parse(form).find(|(name, _)| name == "Action").map(|(_, value)| value.into_owned())
 }
 
-/// Whether an operation of EC2 is only to be tried: whoever gets as far as that might have done it.
+/// Returns whether the request is an EC2 dry run, which only reports that the operation would have succeeded.
 pub(super) fn is_trial(dialect: Dialect, form: &[u8]) -> bool {
     dialect == Dialect::Ec2 && parse(form).any(|(name, value)| name == "DryRun" && value == "true")
 }
 
-/// The message in a form. Some services refuse a member that they do not know, and the others pass over it.
+/// Decodes a form to the protobuf bytes of the request. Strict operations reject unknown parameters, and the others
+/// ignore them.
 pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, Mistake> {
     match form::document(operation.input, form).map_err(|error| Mistake::Malformed(error.to_string()))? {
         (_, Some(name)) if operation.is_strict => {
@@ -107,7 +112,7 @@ pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, Mistak
     }
 }
 
-/// The answer whose members are those of a JSON document.
+/// Renders the JSON `document` of an operation's result as an XML response.
 pub(super) fn answer(
     dialect: Dialect,
     service: &AwsService,
@@ -132,7 +137,7 @@ pub(super) fn answer(
     }
 }
 
-/// An error.
+/// Renders an error as an XML response.
 pub(super) fn fault(dialect: Dialect, fault: &Fault, id: &RequestId) -> String {
     let kind = if fault.is_of_sender() { "Sender" } else { "Receiver" };
     let (code, message) = (dialect.code(&fault.name), escape(&fault.message));
@@ -148,7 +153,8 @@ pub(super) fn fault(dialect: Dialect, fault: &Fault, id: &RequestId) -> String {
     }
 }
 
-/// The query protocol answers 403 to whom the JSON protocol answers 400 about who it is.
+/// Returns the HTTP status of an error. Authentication and authorisation errors are 403 in the query protocol, but 400
+/// in the JSON protocol.
 pub(super) fn status(fault: &Fault) -> StatusCode {
     let is_of_identity = matches!(
         fault.name.as_ref(),
@@ -167,7 +173,8 @@ pub(super) fn status(fault: &Fault) -> StatusCode {
     }
 }
 
-/// Writes the members of a message of the schema, or of something that is none.
+/// Writes `value` as the content of an XML element. `message` is its type in the schema, or `None` if it is not a
+/// message.
 fn element(dialect: Dialect, value: &Value, message: Option<Index>, xml: &mut String) {
     match value {
         Value::Array(items) => {
@@ -207,7 +214,8 @@ fn named(dialect: Dialect, name: &str, (value, message): (&Value, Option<Index>)
     xml.push_str(&format!("</{name}>"));
 }
 
-/// A parser would drop a literal carriage return, and reject a document with another control character.
+/// Escapes text for XML. A parser would drop a literal carriage return, and reject a document with an illegal control
+/// character.
 fn escape(text: &str) -> String {
     let is_illegal =
         |it| matches!(it, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');

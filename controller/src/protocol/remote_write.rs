@@ -1,6 +1,6 @@
-//! What a Prometheus sends by remote write: each sample goes where PutMetricData takes it, in the namespace `Prometheus`.
+//! The Prometheus remote write endpoint. Samples are stored through PutMetricData, in the namespace `Prometheus`.
 //!
-//! It signs as others do, or gives the access key as a user with a password. A sender drops a batch that gets 400, so the
+//! A sender authenticates with SigV4, or with an access key as basic auth. A sender drops a batch that gets 400, so the
 //! valid samples are stored first, and the response reports the first invalid one.
 
 use std::sync::Arc;
@@ -26,19 +26,21 @@ use crate::limits::{REMOTE_WRITE_BYTES, REQUEST_BYTES};
 use crate::prometheus::{NAME, NAMESPACE, Series, WriteRequest};
 use crate::region::Chosen;
 
-/// Where Prometheus expects it.
+/// The conventional URL path of Prometheus remote write.
 pub(super) const PATH: &str = "/api/v1/write";
-/// Source: CloudWatch API, `Dimensions`, `MetricName`, `DimensionName` and `DimensionValue`.
+/// The maximum number of labels of a series. Source, also of the length limits below: CloudWatch API, `Dimensions`,
+/// `MetricName`, `DimensionName` and `DimensionValue`.
 const LABELS: usize = 30;
 const NAME_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
-/// What a label and a sample take beside their text, in memory and so at most on the wire.
+/// The size of a label or a sample in memory, excluding its text. It is also an upper bound for the overhead on the
+/// wire.
 const OVERHEAD_BYTES: usize = 64;
-/// Of one call. Source: CloudWatch API, `PutMetricData`.
+/// The maximum number of samples in one PutMetricData call. Source: CloudWatch API, `PutMetricData`.
 const AT_ONCE: usize = 1_000;
 const OPERATION: &str = "GraniteServiceVersion20100801.PutMetricData";
 
-/// Takes samples. An answer below 500 tells the sender not to send them again.
+/// Serves a remote write request. A status below 500 tells the sender not to resend the samples.
 pub(super) async fn write(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Response {
     let id = RequestId::new(endpoint.entropy.u128());
     let content = header(request.headers(), header::CONTENT_TYPE.as_str());
@@ -112,7 +114,7 @@ impl Endpoint {
         rejected.map_or(Ok(()), Err)
     }
 
-    /// Who gives the id of an access key as his name, and its secret as his password.
+    /// Authenticates basic auth credentials: the user name is an access key id, and the password is its secret.
     fn user(&self, given: &str) -> Result<Principal, Fault> {
         let text = STANDARD.decode(given.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let (id, secret) =
@@ -127,7 +129,8 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// The samples in batches that fit one PutMetricData each, and the first series that was left out.
+/// Splits the samples into batches that fit one PutMetricData call each. Also returns the error of the first series
+/// that was skipped.
 fn batches(written: &WriteRequest) -> Result<(Vec<Vec<MetricDatum>>, Option<Fault>), Fault> {
     let (mut batches, mut batch, mut rejected) = (Vec::new(), Vec::new(), None);
     let (mut batch_bytes, mut total_bytes) = (0, 0);
@@ -159,7 +162,7 @@ fn batches(written: &WriteRequest) -> Result<(Vec<Vec<MetricDatum>>, Option<Faul
     Ok((batches, rejected))
 }
 
-/// The name and the dimensions of a series, if CloudWatch can hold them.
+/// Converts a series to a metric name and dimensions. Returns an error if they exceed CloudWatch's limits.
 fn metric(series: &Series) -> Result<MetricDatum, Fault> {
     let name = series.labels.iter().find(|label| label.name == NAME).map_or("", |label| &label.value);
     let too_large = || {

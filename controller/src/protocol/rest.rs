@@ -1,7 +1,8 @@
-//! What the REST protocols share: the method and the path select an operation, and the path and the query carry fields.
+//! Routing shared by the REST protocols: the method and the path select an operation, and the path and the query string
+//! carry fields.
 //!
-//! The routes come from the schema's `http`, `http_query` and `http_header` options. The service is the one that the
-//! request is signed for.
+//! The routes come from the schema's `http`, `http_query` and `http_header` options. A request's signature identifies
+//! its service.
 
 use std::sync::LazyLock;
 
@@ -18,7 +19,7 @@ use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
-/// How one operation is addressed.
+/// The HTTP method, path and parameter bindings of one REST operation.
 pub(super) struct Route {
     pub(super) service: &'static AwsService,
     pub(super) operation: &'static Operation,
@@ -27,7 +28,7 @@ pub(super) struct Route {
     /// Response headers, each with the JSON name of its field.
     pub(super) headers: Vec<(String, String)>,
     method: String,
-    /// A literal, or `{Field}`.
+    /// The path segments. Each is a literal or a `{Field}` placeholder.
     segments: Vec<String>,
     /// Query parameters, each with the JSON name of its field.
     parameters: Vec<(String, String)>,
@@ -35,12 +36,12 @@ pub(super) struct Route {
 
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(routes);
 
-/// The signing name in a request's signature.
+/// Returns the signing name of the service that a request is signed for.
 pub(super) fn signed_for(headers: &HeaderMap) -> Option<&str> {
     Authorization::of(headers).ok().map(|authorization| authorization.service)
 }
 
-/// The route of a request.
+/// Returns the route that matches a request's service, method and path.
 pub(super) fn route(request: &Parts) -> Option<&'static Route> {
     let (service, given) = (signed_for(&request.headers)?, segments(request.uri.path()));
     ROUTES.iter().find(|route| {
@@ -52,12 +53,12 @@ pub(super) fn route(request: &Parts) -> Option<&'static Route> {
     })
 }
 
-/// The route of an operation.
+/// Returns the REST route of an operation, if it has one.
 pub(super) fn route_of(operation: &Operation) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.operation.path == operation.path)
 }
 
-/// The fields in the path and the query of a request, by JSON name.
+/// Returns the fields in the path and the query string of a request, by JSON name.
 pub(super) fn bound(operation: &Operation, request: &Parts) -> Map<String, Value> {
     let mut fields = Map::new();
     let Some(route) = route_of(operation) else { return fields };
@@ -82,7 +83,8 @@ pub(super) fn bound(operation: &Operation, request: &Parts) -> Map<String, Value
     fields
 }
 
-/// Text as the JSON value of a field. Text of the wrong kind stays text, which the JSON reader rejects.
+/// Converts a string to the JSON type of a field. A string that does not parse stays a string, which the JSON reader
+/// rejects.
 pub(super) fn scalar(shape: &Shape, text: &str) -> Value {
     let typed = match shape {
         Shape::Int32 | Shape::Int64 => text.trim().parse::<i64>().ok().map(Value::from),
@@ -93,7 +95,7 @@ pub(super) fn scalar(shape: &Shape, text: &str) -> Value {
     typed.unwrap_or_else(|| text.into())
 }
 
-/// Clients differ in whether they end a path with a slash.
+/// Splits a path into segments. A trailing slash is ignored, because only some clients send one.
 fn segments(path: &str) -> Vec<&str> {
     path.trim_matches('/').split('/').collect()
 }

@@ -7,7 +7,8 @@ use super::fault::Fault;
 use super::json;
 use super::target::Operation;
 
-/// The message of a request. `bound` has the fields from the path and the query, which win over the body.
+/// Decodes a request to protobuf bytes. `bound` holds the fields from the path and the query string, which override the
+/// body.
 pub(super) fn read(operation: &Operation, bound: Map<String, Value>, body: &[u8]) -> Result<Vec<u8>, Fault> {
     let mut members = Map::new();
     if !body.is_empty() {
@@ -20,7 +21,7 @@ pub(super) fn read(operation: &Operation, bound: Map<String, Value>, body: &[u8]
     Ok(json::read_value(operation.input, &Value::Object(members))?)
 }
 
-/// The name that clients of this protocol know for an exception. They read it from `x-amzn-errortype`.
+/// Returns the error code that REST-JSON clients expect for an exception. They read it from `x-amzn-errortype`.
 pub(super) fn code(name: &str) -> &str {
     match name {
         "InvalidParameterException" => "ValidationException",
@@ -30,7 +31,8 @@ pub(super) fn code(name: &str) -> &str {
     }
 }
 
-/// The status and the body of an error. Source: the API model of EventBridge Scheduler, `httpStatusCode`.
+/// Returns the HTTP status and the body of an error response. Source: the API model of EventBridge Scheduler,
+/// `httpStatusCode`.
 pub(super) fn fault(fault: &Fault) -> (StatusCode, Vec<u8>) {
     let code = code(&fault.name);
     let status = match code {

@@ -22,10 +22,10 @@ use crate::document::Size;
 
 const PROLOG: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 const NAMESPACE: &str = "https://route53.amazonaws.com/doc/2013-04-01/";
-/// Twice the depth of the deepest request.
+/// The maximum nesting depth of an XML body: twice that of the deepest valid request.
 const DEPTH: usize = 16;
 
-/// The element names of lists, by message and field number.
+/// The XML element names of list items, by message and field number.
 static ITEMS: LazyLock<BTreeMap<(Index, u32), String>> = LazyLock::new(items);
 
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct Element {
     children: Vec<Element>,
 }
 
-/// The message in a body and in the fields that the URI carries.
+/// Decodes a request to protobuf bytes, from its XML body and the fields in its URI (`bound`).
 pub(super) fn read(message: Index, bound: Map<String, Value>, body: &[u8]) -> Result<Vec<u8>, Fault> {
     let root = parse(body).map_err(|error| Fault::malformed(format!("The XML is not valid: {error}.")))?;
     let mut fields = root.fields(message);
@@ -43,7 +43,7 @@ pub(super) fn read(message: Index, bound: Map<String, Value>, body: &[u8]) -> Re
     Ok(json::read_value(message, &fields.into())?)
 }
 
-/// The status, the headers and the body of a response, from its JSON.
+/// Converts the JSON of a result to the status, headers and XML body of the response.
 pub(super) fn answer(operation: &Operation, document: &[u8]) -> (StatusCode, HeaderMap, Vec<u8>) {
     let mut fields: Map<String, Value> = serde_json::from_slice(document).expect("our own writer wrote it");
     let route = rest::route_of(operation);
@@ -59,7 +59,7 @@ pub(super) fn answer(operation: &Operation, document: &[u8]) -> (StatusCode, Hea
     (route.map_or(StatusCode::OK, |route| route.status), headers, body.into_bytes())
 }
 
-/// The status and the body of an error.
+/// Returns the HTTP status and the XML body of an error response.
 pub(super) fn fault(fault: &Fault, id: &RequestId) -> (StatusCode, Vec<u8>) {
     let (code, status) = match fault.name.as_str() {
         "AccessDeniedException" => ("AccessDenied", StatusCode::FORBIDDEN),
@@ -88,7 +88,7 @@ pub(super) fn fault(fault: &Fault, id: &RequestId) -> (StatusCode, Vec<u8>) {
     (status, body.into_bytes())
 }
 
-/// The root element. An empty body is an empty one.
+/// Parses an XML body and returns its root element. An empty body gives an empty element.
 fn parse(body: &[u8]) -> Result<Element, Box<dyn std::error::Error>> {
     let mut reader = Reader::from_str(std::str::from_utf8(body)?);
     reader.config_mut().expand_empty_elements = true;
@@ -132,7 +132,7 @@ impl Element {
             let value = match Schema::get().at(message).by_json_name(&child.name) {
                 Some(member) if member.many == Many::One => child.value(&member.shape),
                 Some(member) => child.children.iter().map(|item| item.value(&member.shape)).collect(),
-                // The JSON reader decides whether it is ignored or rejected.
+                // An unknown element is passed on. The JSON reader decides whether to ignore or reject it.
                 None => child.texts(),
             };
             (child.name.clone(), value)
@@ -156,7 +156,7 @@ impl Element {
     }
 }
 
-/// In the order of the schema.
+/// Writes the fields of a message as XML elements, in schema order.
 fn write_fields(message: Index, fields: &Map<String, Value>, xml: &mut String) {
     for member in &Schema::get().at(message).members {
         let Some(value) = fields.get(&*member.json_name) else { continue };

@@ -4,8 +4,9 @@
 //! request ► claim: which key ► s3s: signature, route, XML, aws-chunked ► guard ► operations ► the API's routes, in-process
 //! ```
 //!
-//! Each request gets an s3s service of its own, which knows only the claimed key: the secret of temporary credentials
-//! comes from their token, which s3s does not pass on. Authorisation and audit are those of every other call.
+//! Each request gets its own s3s service, which knows only the claimed access key. This is needed because the secret of
+//! temporary credentials is derived from their session token, which s3s does not pass on. Authorisation and audit work
+//! as for every other API call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -54,34 +55,34 @@ static CONFIG: LazyLock<Arc<dyn S3ConfigProvider>> = LazyLock::new(|| {
     Arc::new(StaticConfigProvider::new(Arc::new(config)))
 });
 
-/// What the protocol knows of its controller.
+/// The controller's S3 handlers and advertised domain, shared by all S3 requests.
 pub(super) struct Site {
     handlers: Handlers,
     domain: Domain,
 }
 
-/// One request.
+/// The state of one S3 request and its response.
 struct Exchange {
     endpoint: Arc<Endpoint>,
     principal: Principal,
-    /// `None` if it is signed for a region that is not served.
+    /// The request's region, or `None` if it is signed for a region that is not served.
     region: Option<Chosen>,
-    /// Whether it has Signature Version 2.
+    /// Whether the request is signed with Signature Version 2.
     is_legacy: bool,
     id: RequestId,
     headers: HeaderMap,
     body: Metered,
-    /// Whether the signature was correct. Until then the principal is only claimed.
+    /// Whether the signature has been verified. Until then, `principal` is only a claim.
     is_verified: AtomicBool,
     trailers: Mutex<Option<TrailingHeaders>>,
-    /// Added to the response, unless it has them.
+    /// Headers to add to the response, unless it already has them.
     response_headers: Mutex<HeaderMap>,
 }
 
-/// An exchange as s3s holds it.
+/// Wraps an `Exchange` to implement the s3s service traits.
 struct Service(Arc<Exchange>);
 
-/// The layer that serves the requests which are signed for S3, in their header or as a presigned URL.
+/// Middleware that serves requests that are signed for S3, in the `Authorization` header or as a presigned URL.
 pub(super) async fn intercept(
     State(endpoint): State<Arc<Endpoint>>,
     request: Request,
@@ -100,7 +101,7 @@ async fn serve(endpoint: Arc<Endpoint>, claim: Claim, request: Request) -> Respo
     let served = respond(endpoint, claim, request, body.clone(), &id).await;
     let mut response = served.unwrap_or_else(error::response);
     if expects_continue && !body.was_read() {
-        // The client may or may not send the body now, so the connection cannot be used again.
+        // The client may or may not still send the body, so the connection cannot be reused.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     } else if !response.status().is_success() {
         super::body::discard(body.rest()).await;
@@ -109,7 +110,7 @@ async fn serve(endpoint: Arc<Endpoint>, claim: Claim, request: Request) -> Respo
     headers.extend(
         HeaderValue::try_from(id.as_str()).map(|id| (HeaderName::from_static("x-amz-request-id"), id)),
     );
-    // The console has the same origin, so an object must never run as a page of it.
+    // The web console has the same origin, so a browser must never run a stored object as one of the console's pages.
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
@@ -162,7 +163,7 @@ async fn respond(
     exchange.finish(response.map(Body::new).into_response())
 }
 
-/// Any Authorization header and any query: the claim is read or rejected.
+/// Fuzz target: parsing an arbitrary `Authorization` header and query string must not panic.
 #[cfg(any(test, fuzzing))]
 pub(super) fn fuzz(authorization: &str, query: &[u8]) {
     let request =
@@ -195,7 +196,7 @@ impl Exchange {
         self.send(method, request.written(), Transfer::default()).await.map(|_| A::default())
     }
 
-    /// Calls a method with bytes that travel beside the messages.
+    /// Calls a method of `berth.s3.v1` with a `Transfer`, which carries object bytes outside the protobuf messages.
     async fn transfer<Q: Portable, A: Portable>(
         &self,
         method: &str,
@@ -227,7 +228,7 @@ impl Exchange {
         }
     }
 
-    /// The account that owns every bucket.
+    /// Returns the id of the account that owns all buckets.
     fn account(&self) -> String {
         self.endpoint.s3.handlers.shared().parts.consensus.view().scope().account.to_string()
     }

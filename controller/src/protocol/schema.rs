@@ -1,9 +1,10 @@
-//! The schema as the AWS codecs walk it: built once from the descriptors, so that no call looks anything up by reflection.
+//! The protobuf schema in the form that the AWS codecs use. It is built once from the descriptors, so that no request
+//! needs reflection.
 //!
-//! A new message or operation needs no code here. What cannot be said in AWS JSON (unsigned numbers) does not
-//! occur in the packages that are served, and a test says so. Members of Berth's own are left out: a client that checks
-//! what it reads would not know them. The console does know them: for it each message is here once more, whole, beside
-//! those of Berth's own packages.
+//! A new message or operation needs no code here. Types that AWS JSON cannot express (unsigned numbers) do not occur in
+//! the packages that AWS clients can reach, which a test checks. Berth-specific fields are omitted, because a client
+//! that validates responses would not know them. The console needs them, so a second schema has every message with all
+//! its fields, plus the messages of Berth's own packages.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -24,46 +25,47 @@ pub struct Schema {
     by_name: BTreeMap<String, Index>,
 }
 
-/// Where a message is in the [`Schema`].
+/// The position of a message in the [`Schema`].
 pub type Index = usize;
 
-/// One message.
+/// The description of one protobuf message type.
 #[derive(Debug)]
 pub(super) struct Message {
-    /// In the order of their numbers.
+    /// The message's fields, sorted by field number.
     pub(super) members: Vec<Member>,
-    /// Whether it has the field [`empty::FIELD`], which is not among its members.
+    /// Whether the message has the field [`empty::FIELD`], which is not listed in `members`.
     pub(super) records_empty: bool,
     by_json_name: HashMap<Box<str>, usize>,
     by_number: Vec<Option<usize>>,
     absent: Vec<Absent>,
 }
 
-/// One member of a message.
+/// One field of a message.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) number: u32,
     pub(super) json_name: Box<str>,
-    /// Its name in the schema without underscores, which for EC2 is closer to the SDKs' than its name on the wire.
+    /// The protobuf field name without underscores. For EC2, it is closer to the name in the SDKs than the wire name
+    /// is.
     plain_name: Box<str>,
     pub(super) many: Many,
     pub(super) shape: Shape,
 }
 
-/// How many values a member has.
+/// The cardinality of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Many {
-    /// At most one.
+    /// A single, optional value.
     One,
-    /// A list that is absent when it is empty.
+    /// A list that is omitted from JSON when it is empty.
     List,
-    /// A list that is written even when it is empty, because AWS does and tools iterate over it blindly.
+    /// A list that is written even when it is empty, because AWS does so and tools iterate over it without checking.
     ShownList,
-    /// An object whose keys are free; its values have the member's shape.
+    /// An object with arbitrary keys, whose values have the field's shape.
     Map,
 }
 
-/// What a value looks like.
+/// The type of a field's values.
 #[derive(Debug)]
 pub(super) enum Shape {
     Text,
@@ -71,14 +73,14 @@ pub(super) enum Shape {
     Int32,
     Int64,
     Double,
-    /// Only in Berth's own packages, and written as a number.
+    /// An unsigned integer, written as a JSON number. It occurs only in Berth's own packages.
     Unsigned,
-    /// Written as base64.
+    /// Binary data, written as base64.
     Bytes,
     Enum(Spellings),
     Time,
     Document,
-    /// A message that stands for the list in its only member.
+    /// A wrapper message whose only field is a list. In JSON it appears as the list itself.
     BareList(Index),
     Message(Index),
 }
@@ -87,37 +89,38 @@ pub(super) enum Shape {
 #[derive(Debug)]
 pub(super) struct Spellings {
     named: Vec<(i32, Box<str>)>,
-    /// ECS reads the protocol of a port in any case, and nothing else.
+    /// Whether names match case-insensitively. ECS does that only for the protocol of a port.
     in_any_case: bool,
 }
 
-/// Members of Berth's own have numbers from here on; AWS does not know them.
+/// The first field number of Berth-specific fields, which AWS does not have.
 pub(super) const OWN_MEMBERS: u32 = 1_000;
 const EMPTY_FIELDS: &str = "empty_fields";
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Aws, 0));
-/// Where nobody opens a console it is never made.
+/// The schema that includes Berth-specific fields and packages. It is built only once the console needs it.
 static WHOLE: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Whole, SCHEMA.messages.len()));
 
 // === impl Schema ===
 
 impl Schema {
-    /// The schema that this binary was built with.
+    /// Returns the schema that AWS clients see, without Berth-specific fields.
     pub fn get() -> &'static Self {
         &SCHEMA
     }
 
-    /// The message of this full name, such as `berth.ecs.v1.Task`.
+    /// Looks up a message by its full name, such as `berth.ecs.v1.Task`.
     pub fn message(&self, full_name: &str) -> Option<Index> {
         self.by_name.get(full_name).copied()
     }
 
-    /// The same with everything that is in it, for who knows Berth.
+    /// Looks up a message by its full name in the schema that includes Berth-specific fields, for clients such as the
+    /// console.
     pub fn whole(full_name: &str) -> Option<Index> {
         WHOLE.message(full_name)
     }
 
-    /// The full names of all messages.
+    /// Returns the full names of all messages.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)
     }
@@ -127,7 +130,7 @@ impl Schema {
         self.messages.get(index).unwrap_or_else(whole)
     }
 
-    /// Messages to this extent, of which the first is in this place.
+    /// Builds the schema for `extent`, and numbers its messages starting at `first`.
     fn build(extent: Extent, first: Index) -> Self {
         let pool = POOL.clone();
         let is_known = |package: &str| {
@@ -154,7 +157,7 @@ fn is_served(package: &str) -> bool {
     services::of_package(package).is_some_and(|service| service.aws.is_some())
 }
 
-/// Digests are exchanged only between servers, and have no JSON form here.
+/// Returns whether a field holds digests (`fixed64`). Only servers exchange digests, so they have no JSON form.
 fn is_digest(field: &FieldDescriptor) -> bool {
     match field.kind() {
         Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind() == Kind::Fixed64,
@@ -169,7 +172,7 @@ impl Message {
         self.by_json_name.get(name).map(|index| &self.members[*index])
     }
 
-    /// The member that has this name in any case, on the wire or in the schema.
+    /// Finds a field by its wire name or its protobuf name, ignoring case.
     pub(super) fn by_any_name(&self, name: &str) -> Option<&Member> {
         let on_wire = || self.by_json_name.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         let in_schema = || self.members.iter().find(|member| member.plain_name.eq_ignore_ascii_case(name));
@@ -178,17 +181,17 @@ impl Message {
             .or_else(in_schema)
     }
 
-    /// As [`Self::absent`], without regard to case.
+    /// Finds a field that AWS has and the schema lacks, like [`Self::absent`], but ignoring case.
     pub(super) fn absent_in_any_case(&self, name: &str) -> Option<&Absent> {
         self.absent.iter().find(|absent| absent.name.eq_ignore_ascii_case(name))
     }
 
-    /// The member of this name that AWS has and the schema lacks.
+    /// Finds the field with this name that AWS has and the schema lacks.
     pub(super) fn absent(&self, name: &str) -> Option<&Absent> {
         self.absent.iter().find(|absent| absent.name == name)
     }
 
-    /// The member and its place among the others.
+    /// Finds a field by its protobuf number, and returns it with its index in `members`.
     pub(super) fn by_number(&self, number: u32) -> Option<(usize, &Member)> {
         let index = self.by_number.get(usize::try_from(number).ok()?).copied().flatten()?;
         Some((index, &self.members[index]))
@@ -212,7 +215,7 @@ impl Spellings {
     }
 }
 
-/// What the schema says about the AWS form of itself.
+/// The custom protobuf options that describe how messages appear in the AWS protocols.
 struct Options {
     aws_name: ExtensionDescriptor,
     bare_list: ExtensionDescriptor,
@@ -227,12 +230,12 @@ struct Builder<'a> {
     absent: BTreeMap<String, Vec<Absent>>,
 }
 
-/// How much of a message is there.
+/// Which fields and packages a schema includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Extent {
-    /// What AWS has in it.
+    /// Only the fields and packages that AWS has.
     Aws,
-    /// All of it.
+    /// All fields and packages, including Berth-specific ones.
     Whole,
 }
 
@@ -254,7 +257,7 @@ impl Options {
 
 impl Builder<'_> {
     fn message(&self, message: &MessageDescriptor) -> Message {
-        // Lists of an answer itself are always written.
+        // The top-level lists of a response are always written, even when empty.
         let is_answer = message.name().ends_with("Response");
         let is_known = |field: &FieldDescriptor| self.extent == Extent::Whole || field.number() < OWN_MEMBERS;
         let known = message.fields().filter(is_known).filter(|field| field.name() != EMPTY_FIELDS);
@@ -318,14 +321,14 @@ impl Builder<'_> {
         })
     }
 
-    /// All values but the unspecified one, which AWS does not have.
+    /// Collects the AWS names of an enum's values, except the unspecified (zero) value, which AWS does not have.
     fn spellings(&self, kind: &EnumDescriptor) -> Spellings {
         let values = kind.values().filter(|value| value.number() != 0);
         let named = values.map(|value| {
             let options = value.options();
             let spelling = options.get_extension(&self.options.aws_name);
             let spelling = spelling.as_str().unwrap_or_default();
-            // Enums of Berth's own packages have no other name.
+            // Enums of Berth's own packages have no AWS name, so they use the protobuf name.
             let is_own = spelling.is_empty() && self.extent == Extent::Whole;
             (value.number(), if is_own { value.name() } else { spelling }.into())
         });

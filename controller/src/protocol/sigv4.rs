@@ -1,8 +1,8 @@
-//! Signature Version 4: what a request says about who signed it, and whether that is true.
+//! AWS Signature Version 4: parses a request's `Authorization` header and verifies its signature.
 //!
-//! The signature is computed again from the request with the secret of the key that it names, and compared in constant
-//! time. As at AWS there is no memory of signatures: a copy of a request is accepted for as long as its date is, which
-//! is [`SKEW_S`] in both directions.
+//! The signature is recomputed from the request with the secret of the named access key, and compared in constant time.
+//! As in AWS, there is no replay protection: a copy of a request is accepted while its date is within [`SKEW_S`] of the
+//! current time, in either direction.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use http::request::Parts;
 use http::{HeaderMap, header};
 use subtle::ConstantTimeEq;
 
-/// How far the clocks of the signer and of this host may be apart. Source: AWS, 5 minutes.
+/// The maximum difference between the signer's clock and this host's, in seconds. Source: AWS, 5 minutes.
 pub const SKEW_S: i64 = 300;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -24,40 +24,39 @@ pub const DATE: &str = "x-amz-date";
 /// The header that carries the token of temporary credentials.
 pub const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// What must be signed when it is there: whoever could change it would make another request of it.
+/// Headers that must be signed if they are present, because changing one would change the meaning of the request.
 const MUST_BE_SIGNED: [&str; 4] = ["host", DATE, SESSION_TOKEN, "x-amz-target"];
 
-/// What the `Authorization` header says.
+/// The parsed `Authorization` header of a SigV4 request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authorization<'a> {
-    /// The key that it claims to be signed with.
+    /// The access key that the request claims to be signed with.
     pub access_key_id: &'a str,
-    /// `yyyymmdd`.
+    /// The date in the credential scope, as `yyyymmdd`.
     pub date: &'a str,
-    /// For which region.
+    /// The region in the credential scope.
     pub region: &'a str,
-    /// For which service, by its signing name.
+    /// The signing name of the service in the credential scope.
     pub service: &'a str,
     signed_headers: Vec<&'a str>,
     signature: &'a str,
 }
 
-/// Why a request is not accepted as its sender's, in AWS's words.
+/// The reason why a request failed authentication, with AWS's error messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It is not signed.
+    /// The request is not signed.
     #[error("Missing Authentication Token")]
     Missing,
-    /// The signature cannot be read.
+    /// The `Authorization` or date header is malformed or incomplete.
     #[error("{0}")]
     Incomplete(String),
-    /// The signature is another, too old, too early, or for somebody else.
+    /// The signature does not match, has expired, is not yet valid, or has the wrong scope.
     #[error("{0}")]
     Invalid(String),
-    /// Nobody knows the key or the token.
+    /// The access key or the session token is unknown.
     #[error("The security token included in the request is invalid.")]
     Unrecognized,
-    /// The token's time is over.
     #[error("The security token included in the request is expired")]
     Expired,
 }
@@ -65,7 +64,7 @@ pub enum Refusal {
 // === impl Refusal ===
 
 impl Refusal {
-    /// The exception, as AWS names it.
+    /// Returns the AWS exception name for this error.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Missing => "MissingAuthenticationTokenException",
@@ -80,7 +79,7 @@ impl Refusal {
 // === impl Authorization ===
 
 impl<'a> Authorization<'a> {
-    /// The header of a request.
+    /// Parses the `Authorization` header of a request.
     pub fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let value = headers.get(header::AUTHORIZATION).ok_or(Refusal::Missing)?;
         let value = value
@@ -89,7 +88,8 @@ impl<'a> Authorization<'a> {
         Self::parse(value)
     }
 
-    /// `AWS4-HMAC-SHA256 Credential=KEY/DATE/REGION/SERVICE/aws4_request, SignedHeaders=a;b, Signature=hex`.
+    /// Parses a header value of the form `AWS4-HMAC-SHA256 Credential=KEY/DATE/REGION/SERVICE/aws4_request,
+    /// SignedHeaders=a;b, Signature=hex`.
     pub fn parse(value: &'a str) -> Result<Self, Refusal> {
         let parameters = value.strip_prefix(ALGORITHM).ok_or(Refusal::Missing)?;
         let named = |name: &str| {
@@ -114,7 +114,7 @@ impl<'a> Authorization<'a> {
         Ok(Self { access_key_id, date, region, service, signed_headers, signature })
     }
 
-    /// Checks the signature of a request, whose body is as it came, against the secret of its key.
+    /// Verifies the request's signature with the secret of its access key. `body` must be exactly as received.
     pub fn verify(
         &self,
         request: &Parts,
@@ -177,7 +177,7 @@ impl<'a> Authorization<'a> {
         Ok(())
     }
 
-    /// The signature that the holder of `secret` gives the headers that this one names.
+    /// Computes the expected signature with `secret`, over the headers listed in `SignedHeaders`.
     fn sign(&self, request: &Parts, body: &[u8], secret: &str, signed_at: i64) -> Result<String, Refusal> {
         let unreadable = || Refusal::Incomplete("The signed headers cannot be read.".to_owned());
         let headers = request.headers.iter().filter(|(name, _)| {
@@ -192,7 +192,7 @@ impl<'a> Authorization<'a> {
             SignableRequest::new(request.method.as_str(), Cow::Borrowed(uri), headers.into_iter(), body)
                 .map_err(|_| unreadable())?;
         let mut settings = SigningSettings::default();
-        // What was signed is what the request says, not what the library would sign.
+        // Sign exactly the headers that the request lists, including any that the library would exclude by default.
         settings.excluded_headers = None;
         let identity = Credentials::new(self.access_key_id, secret, None, None, "berth").into();
         let since = Duration::from_secs(u64::try_from(signed_at).map_err(|_| no_date())?);
@@ -213,7 +213,7 @@ fn no_date() -> Refusal {
     Refusal::Incomplete("Authorization header requires existence of a 'X-Amz-Date' header.".into())
 }
 
-/// The time of `20260131T120000Z`.
+/// Parses a date such as `20260131T120000Z` to Unix seconds.
 fn unix_seconds(date: &str) -> Option<i64> {
     let shape = date.bytes().enumerate().all(|(index, byte)| match index {
         8 => byte == b'T',
@@ -236,7 +236,7 @@ fn unix_seconds(date: &str) -> Option<i64> {
     Some(text.parse::<prost_types::Timestamp>().ok()?.seconds)
 }
 
-/// `20260131T120000Z` of a time.
+/// Formats Unix seconds as a date such as `20260131T120000Z`.
 pub(super) fn iso_8601(unix_seconds: i64) -> String {
     prost_types::Timestamp { seconds: unix_seconds, nanos: 0 }.to_string().replace(['-', ':'], "")
 }

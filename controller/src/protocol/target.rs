@@ -1,4 +1,4 @@
-//! Which operation a request is for: from the names of AWS to the path and the messages of the schema.
+//! Maps AWS service and operation names to the gRPC path and the message types of the schema.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -8,29 +8,30 @@ use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
-/// An operation.
+/// An AWS operation and the gRPC method that serves it.
 #[derive(Debug)]
 pub struct Operation {
-    /// As AWS names it.
+    /// The operation's name in AWS, such as `RunTask`.
     pub name: Box<str>,
-    /// Where the routes have it.
+    /// The path of the gRPC method, such as `/berth.ecs.v1.Tasks/RunTask`.
     pub path: Box<str>,
-    /// Its request.
+    /// The request message type.
     pub input: Index,
-    /// Its answer.
+    /// The response message type.
     pub output: Index,
-    /// Its answer goes on: what is above is one of its events.
+    /// Whether the response is a stream. If so, `output` is the type of one event.
     pub is_stream: bool,
-    /// See [`AwsService::is_strict`].
+    /// Whether unknown parameters are rejected. See [`AwsService::is_strict`].
     pub is_strict: bool,
 }
 
-/// The signing name and the query version of a service. The two versions of Elastic Load Balancing share the first.
+/// The signing name and the query API version of a service. The version is needed because both versions of Elastic Load
+/// Balancing have the same signing name.
 type ServiceKey = (&'static str, &'static str);
 
 static OPERATIONS: LazyLock<BTreeMap<(ServiceKey, String), Operation>> = LazyLock::new(operations);
 
-/// The service of an `X-Amz-Target` and the operation's name in it.
+/// Resolves an `X-Amz-Target` header to the service and the operation name.
 pub fn of_target(target: &str) -> Option<(&'static AwsService, &str)> {
     let (prefix, operation) = target.rsplit_once('.')?;
     // Some clients put a namespace before CloudTrail's prefix.
@@ -40,7 +41,7 @@ pub fn of_target(target: &str) -> Option<(&'static AwsService, &str)> {
     Some((service, operation))
 }
 
-/// The service of a request in the query protocol.
+/// Returns the service that a query protocol request's `Version` parameter identifies.
 pub fn of_version(version: &str) -> Option<&'static AwsService> {
     services::aws().find(|service| !version.is_empty() && service.query_version == version)
 }
@@ -48,12 +49,12 @@ pub fn of_version(version: &str) -> Option<&'static AwsService> {
 // === impl AwsService ===
 
 impl AwsService {
-    /// The operation of this name.
+    /// Looks up one of the service's operations by its AWS name.
     pub fn operation(&self, name: &str) -> Option<&'static Operation> {
         OPERATIONS.get(&((self.signing_name, self.query_version), name.to_owned()))
     }
 
-    /// All its operations, by name.
+    /// Returns all of the service's operations, sorted by name.
     pub fn operations(&self) -> impl Iterator<Item = &'static Operation> {
         let key = (self.signing_name, self.query_version);
         OPERATIONS.iter().filter(move |((of, _), _)| *of == key).map(|(_, operation)| operation)

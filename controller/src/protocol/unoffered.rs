@@ -1,7 +1,8 @@
-//! Requests for AWS services that Berth does not have. They fail at once, in the service's own protocol, with a status that
-//! clients do not retry.
+//! Rejects requests for AWS services that Berth does not implement. They fail immediately, in the service's own
+//! protocol, with a status that clients do not retry.
 //!
-//! The service is known from the credential scope. The signature is not verified, because the response depends on no state.
+//! The service is identified by the credential scope. The signature is not verified, because the response does not
+//! depend on any state.
 
 use std::sync::Arc;
 
@@ -19,18 +20,19 @@ use crate::api::edge::RequestId;
 use crate::services;
 
 const CODE: &str = "UnsupportedService";
-/// The signing names of the REST-XML services, whose errors have the form of the query protocol's.
+/// The signing names of the REST-XML services, whose errors have the same format as in the query protocol.
 const XML: [&str; 4] = ["cloudfront", "s3-object-lambda", "s3-outposts", "s3express"];
-/// Longer than any signing name.
+/// The maximum length of a signing name. Every real name is shorter.
 const NAME_LENGTH: usize = 64;
 
-/// The layer that responds to them. It comes before the routes, because a REST path can look like the registry's.
+/// Middleware that rejects requests for unsupported services. It runs before routing, because a REST path can look like
+/// a path of the image registry.
 pub(super) async fn intercept(
     State(endpoint): State<Arc<Endpoint>>,
     request: Request,
     next: Next,
 ) -> Response {
-    // Prometheus signs its writes for `aps`.
+    // Prometheus signs remote writes for the service `aps`, so that path is exempt.
     let service = service(request.headers()).filter(|_| request.uri().path() != remote_write::PATH);
     let Some(service) = service else { return next.run(request).await };
     let (request, body) = request.into_parts();
@@ -38,11 +40,12 @@ pub(super) async fn intercept(
     respond(&service, &request.headers, &RequestId::new(endpoint.entropy.u128()))
 }
 
-/// The signing name of the request's service, if Berth does not have it.
+/// Returns the signing name of the request's service if Berth does not implement that service.
 fn service(headers: &HeaderMap) -> Option<String> {
     let name = Authorization::of(headers).ok()?.service;
     let is_plain = name.len() <= NAME_LENGTH && name.bytes().all(|byte| byte.is_ascii_graphic());
-    // A request that names a served operation and another service gets the signature error that explains it.
+    // A request for a supported operation that is signed for another service passes through, so that it gets the more
+    // helpful signature error.
     let target =
         headers.get("x-amz-target").and_then(|target| super::target::of_target(target.to_str().ok()?));
     // The Session Manager plugin signs its data channel for `ssmmessages`.
@@ -55,7 +58,7 @@ fn service(headers: &HeaderMap) -> Option<String> {
 fn respond(service: &str, headers: &HeaderMap, id: &RequestId) -> Response {
     let codec = if XML.contains(&service) { Codec::Query(Dialect::Common) } else { Codec::of(headers) };
     let message = format!("Berth does not offer the AWS service {service}.");
-    // Some clients look for an optional queue, and only expect that it may not exist.
+    // Some clients probe for an optional SQS queue, and the only error that they tolerate is `QueueDoesNotExist`.
     if headers.get("x-amz-target").is_some_and(|target| target == "AmazonSQS.GetQueueUrl") {
         let fault = Fault::new("QueueDoesNotExist", format!("The specified queue does not exist. {message}"));
         let mut response = codec.fault(&fault, id);

@@ -1,8 +1,9 @@
-//! What a write is validated on, without asking a quorum (ADR 57).
+//! Validates writes on the local view, without a quorum round trip (ADR 57).
 //!
-//! `apply` does not repeat all validation, so a write's view must have every write that was acknowledged before it began. The view is
-//! taken on trust, and the command carries a [`Condition`] that the leader checks. If the command is then committed, the view was current.
-//! An error or a no-op puts nothing into the log and proves nothing, so its caller validates again on a linearizable view.
+//! `apply` does not repeat all validation, so the view that a write is validated on must contain every write that was
+//! acknowledged before it began. The local view is used optimistically, and the command carries a [`Condition`] that
+//! the leader checks. If the command is then committed, the view was current. An error or a no-op puts nothing into the
+//! log and so proves nothing. In that case the caller validates again on a linearizable view.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,35 +19,38 @@ use super::commits::Commits;
 use super::leadership::Metrics;
 use super::{ControllerId, OpenRaft};
 
-/// When a leader may accept a command.
+/// The precondition under which a leader may accept a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Only in this term. The view has what that term's leader had committed after the write began.
+    /// Accept only in this term. The command's view contains everything that this term's leader had committed at some
+    /// point after the write began.
     Term(u64),
-    /// Only if nothing newer than the view's revision is committed.
+    /// Accept only if nothing newer than this revision, on which the command was validated, is committed.
     Revision(Revision),
 }
 
-/// What this controller knows of its own leadership. Clones are the same.
+/// This controller's view of its own leadership. Clones share the state.
 #[derive(Clone)]
 pub(super) struct Lead {
     pub(super) id: ControllerId,
     pub(super) metrics: watch::Receiver<Metrics>,
     pub(super) commits: Commits,
-    /// How long ago a quorum may have responded. Without one, nobody would learn the outcome of a write.
+    /// The maximum time since a quorum last acknowledged the leader. Without a quorum, the client would never learn the
+    /// outcome of a write.
     pub(super) silence_max: Duration,
 }
 
-/// Decides whether a follower's own view is likely to be current. A wrong guess costs a round trip. Clones are the same.
+/// Guesses whether a follower's local view is current. A wrong guess costs a round trip. Clones share the state.
 #[derive(Clone)]
 pub(super) struct Optimism {
     raft: OpenRaft,
     heartbeat: Duration,
-    /// When the leader last rejected a view.
+    /// When the leader last rejected a command because its view was stale.
     rejected: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Marks a revision among the terms of a forwarded proposal. An earlier release takes it for another term, and rejects the command.
+/// The flag bit that marks a revision in the term field of a forwarded proposal. An older release reads the value as a
+/// different term, and rejects the command.
 const REVISION: u64 = 1 << 63;
 
 // === impl Condition ===
@@ -67,13 +71,14 @@ impl Condition {
 // === impl Lead ===
 
 impl Lead {
-    /// The term that this controller leads in.
+    /// Returns the current term if this controller is the leader.
     fn term(&self) -> Option<u64> {
         let metrics = self.metrics.borrow();
         (metrics.state == ServerState::Leader).then_some(metrics.current_term)
     }
 
-    /// The newest committed revision and the term, on a leader that has committed an entry of its own and has a quorum.
+    /// Returns the newest committed revision and the term. Returns `None` unless this controller is the leader, has
+    /// committed an entry in its own term, and is in contact with a quorum.
     pub(super) fn committed(&self) -> Option<(Revision, u64)> {
         let silence = self.metrics.borrow().millis_since_quorum_ack;
         if silence.is_some_and(|silence| Duration::from_millis(silence) > self.silence_max) {
@@ -84,7 +89,7 @@ impl Lead {
         is_own.then_some((committed.index, term))
     }
 
-    /// Whether a command with this condition may be appended now.
+    /// Returns whether this controller, as the leader, may append a command with this condition now.
     pub(super) fn accepts(&self, condition: Condition) -> bool {
         match condition {
             Condition::Term(term) => self.term() == Some(term),
@@ -100,8 +105,9 @@ impl Optimism {
         Self { raft, heartbeat, rejected: Arc::default() }
     }
 
-    /// Whether `view` is worth a try: the log is quiet, and the leader has just been heard. A proposal to a leader that has failed
-    /// ends with an unknown outcome, whereas asking it first ends with a retry.
+    /// Returns whether the local `view` is probably current: this follower has applied its whole log and has recently
+    /// heard from the leader. The second check matters because a proposal to a failed leader has an unknown outcome,
+    /// whereas a query to it can be retried.
     pub(super) async fn trusts(&self, view: &View) -> bool {
         if self.rejected.lock().is_some_and(|at| at.elapsed() < self.heartbeat) {
             return false;
@@ -122,7 +128,8 @@ impl Optimism {
         matches!(heard.await, Ok(Ok(Some(at))) if at.elapsed() < recent)
     }
 
-    /// The leader has rejected a view. Others are writing, so the next tries would fail too.
+    /// Records that the leader rejected a stale view. Other clients are writing, so the next optimistic attempts would
+    /// fail too.
     pub(super) fn note_rejection(&self) {
         *self.rejected.lock() = Some(Instant::now());
     }

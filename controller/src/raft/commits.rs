@@ -1,7 +1,7 @@
-//! What is really committed, and when followers are told.
+//! Tracks the durable commit index, and decides when followers are notified of it.
 //!
-//! openraft counts a leader's entries before they are synced ([`super::overlap`]), so its own commit index may be ahead of the disks
-//! for a moment. This one never is, and no follower is told of a newer one.
+//! openraft counts a leader's entries before they are synced ([`super::overlap`]), so its own commit index may briefly
+//! be ahead of the disks. The index in this module never is, and followers are never sent a newer one.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use tokio::sync::watch;
 
 use super::{LogId, Vote};
 
-/// Clones are the same.
+/// The durable commit index and the demand for commit notices. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct Commits {
     committed: watch::Sender<Option<LogId>>,
     demand: watch::Sender<Demand>,
 }
 
-/// What ends the delay of a commit notice.
+/// The log indexes whose advance ends the delay of a commit notice.
 #[derive(Clone, Copy, Default)]
 struct Demand {
     /// The newest entry that this controller appended as the leader.
@@ -25,28 +25,28 @@ struct Demand {
     awaited: u64,
 }
 
-/// How long a commit notice that no request waits for is held back, so that the next entry can carry it.
+/// The delay of a commit notice that no request waits for, so that the next log entry can carry the notice instead.
 const NOTICE_DELAY: Duration = Duration::from_millis(1);
 
 // === impl Commits ===
 
 impl Commits {
-    /// The newest entry that was committed since this controller started.
+    /// Returns the newest entry that was committed since this controller started.
     pub(super) fn committed(&self) -> Option<LogId> {
         *self.committed.borrow()
     }
 
-    /// This entry is synced on a quorum.
+    /// Records that the entry `log_id` is synced on a quorum.
     pub(super) fn commit(&self, log_id: LogId) {
         self.committed.send_replace(Some(log_id));
     }
 
-    /// The leader's log now ends with this entry.
+    /// Records that the leader's log ends at `index`.
     pub(super) fn append(&self, index: u64) {
         self.demand.send_modify(|demand| demand.appended = index);
     }
 
-    /// A request at a follower waits for this entry.
+    /// Records that a request on a follower waits for the entry at `index`, so that its commit notice is not delayed.
     pub(super) fn expedite(&self, index: u64) {
         self.demand.send_if_modified(|demand| {
             let is_newer = index > demand.awaited;
@@ -55,16 +55,17 @@ impl Commits {
         });
     }
 
-    /// Returns when the leader with this vote may tell a follower of `commit`. Another leader's entry was committed before its term.
+    /// Waits until the leader with this vote may announce `commit` to a follower. An entry of another leader needs no
+    /// wait, because it was committed before this term.
     pub(super) async fn permit(&self, vote: &Vote, commit: Option<LogId>) {
         if commit.is_some_and(|commit| commit.leader_id == vote.leader_id) {
-            // It cannot fail while `self` holds the sender.
+            // `wait_for` cannot fail while `self` holds the sender.
             let _ = self.committed.subscribe().wait_for(|committed| *committed >= commit).await;
         }
     }
 
-    /// Whether a commit notice need not be sent because an entry is about to follow. The follower has the log up to `matched`, and knows
-    /// of the commit of `announced`.
+    /// Returns whether a commit notice can be skipped because a new entry is about to carry it. The follower has the
+    /// log up to `matched`, and knows that `announced` is committed.
     pub(super) async fn is_notice_redundant(&self, matched: Option<LogId>, announced: Option<LogId>) -> bool {
         let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
         let (matched, announced, mut demand) = (index(matched), index(announced), self.demand.subscribe());

@@ -1,7 +1,7 @@
-//! Keeps the log within its bounds in bytes.
+//! Bounds the size of the Raft log in bytes.
 //!
-//! openraft counts entries: it makes a snapshot after so many and keeps so many behind it. But an entry may be a
-//! hundred bytes or a mebibyte, so this looks at the bytes as well.
+//! openraft only counts entries: it takes a snapshot after a number of entries, and retains a number of them behind it.
+//! An entry may be a hundred bytes or a mebibyte, so this module also triggers snapshots and purges by size.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::log_store::LogStore;
 use super::{ControllerId, LogId, TypeConfig};
 use crate::limits::LOG_PART_BEHIND_SNAPSHOT;
 
-/// What to ask of openraft.
+/// The compaction action to request from openraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Snapshot,
@@ -22,10 +22,11 @@ enum Step {
     Nothing,
 }
 
-/// How often it looks. At 100 MB a second the bounds are passed by less than half.
+/// The interval between checks of the log's size. At 100 MB per second, the log exceeds its limits by less than half.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Looks, again and again, so that no more than about `bytes` of log are newer than the snapshot. Never ends by itself.
+/// Periodically triggers snapshots and purges, so that at most about `bytes` of log are newer than the snapshot. Runs
+/// until it is dropped.
 pub(super) async fn run(raft: Raft<TypeConfig>, log: LogStore, bytes: u64) -> Infallible {
     let mut interval = tokio::time::interval(PERIOD);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -56,7 +57,7 @@ fn step(metrics: &RaftMetrics<ControllerId, BasicNode>, log: &LogStore, bytes: u
         return Step::Nothing;
     }
     match (log.index_leaving(since + kept), snapshot) {
-        // What no snapshot has stays, however much it is.
+        // Entries that no snapshot covers are never purged, however large they are.
         (Some(target), Some(snapshot)) => Step::Purge { upto: target.min(snapshot) },
         _ => Step::Nothing,
     }

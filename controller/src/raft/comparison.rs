@@ -1,4 +1,5 @@
-//! Compares this controller with the others, and reports what differs. It repairs nothing.
+//! Compares this controller's clock and state digests with those of the other controllers, and reports differences. It
+//! repairs nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +17,19 @@ use super::membership::Member;
 use super::peers::{Peers, request_for};
 use super::{Consensus, ControllerId};
 
-/// What another controller said of itself.
+/// Another controller's response to a greeting, with its measured clock skew.
 #[derive(Clone, Debug)]
 pub(super) struct Witness {
     pub(super) is_voter: bool,
-    /// How far its host's clock is ahead of this host's at least.
+    /// A lower bound on how far the other host's clock is ahead of this host's. Negative if it is behind.
     pub(super) skew_ms: i64,
     pub(super) response: GreetResponse,
 }
 
-/// What this controller has found out about itself and the others.
+/// The results of comparing this controller's clock and state with those of the other controllers.
 pub(super) struct Findings {
     pub(super) digests: Digests,
-    /// [`Witness::skew_ms`] of those that responded last time.
+    /// The [`Witness::skew_ms`] of each controller that responded in the last comparison.
     skews_ms: Mutex<BTreeMap<ControllerId, i64>>,
     full_disk_reported: Mutex<Option<Instant>>,
 }
@@ -40,7 +41,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(60);
 // === impl Consensus ===
 
 impl Consensus {
-    /// The controllers, with the results of the last comparison.
+    /// Returns all controllers, with the results of the last clock and state comparison.
     pub(crate) fn controllers(&self) -> Vec<Controller> {
         let (offset_ms, skews_ms) = (self.clock_offset_ms(), self.findings().skews_ms.lock().clone());
         let differences = self.findings().digests.differences();
@@ -55,12 +56,12 @@ impl Consensus {
         self.members().into_iter().map(describe).collect()
     }
 
-    /// How far the host's clock is ahead of cluster time.
+    /// Returns how far the host's clock is ahead of cluster time.
     pub(super) fn clock_offset_ms(&self) -> i64 {
         self.bounded().host().unix_ms().saturating_sub(self.now().unix_ms())
     }
 
-    /// Compares until it is dropped.
+    /// Periodically compares clocks and state digests with the other controllers. Runs until it is dropped.
     pub(super) async fn compare(self, witnesses: Peers) {
         loop {
             sleep(PERIOD).await;
@@ -73,16 +74,17 @@ impl Consensus {
         }
     }
 
-    /// What the other controllers say. One whose clocks are both too far off rejects the token, and is left out.
+    /// Greets the other controllers and returns their responses. A controller whose host clock and cluster clock are
+    /// both too far off rejects the token, and is omitted.
     pub(super) async fn ask_witnesses(&self, witnesses: &Peers) -> Vec<Witness> {
         let host = self.bounded().host();
         let others = self.members().into_iter().filter(|member| member.id != self.id());
         let calls = others.map(async |member| {
             let mut client = witnesses.client(&self.peers().place(member.id, &member.address));
-            // Without an id, the greeting does not announce an address.
+            // A greeting without a controller id does not announce an address.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
             let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
-            // An older version does not say its time. It has accepted the token, so it roughly agrees.
+            // An older version does not report its time. It accepted the token, so its clock roughly agrees with ours.
             let (after, theirs) = (host.unix_ms().max(before), response.host_clock_ms.unwrap_or(before));
             let skew_ms = theirs.saturating_sub(theirs.clamp(before, after));
             Some(Witness { is_voter: member.voter, skew_ms, response })
@@ -98,12 +100,12 @@ impl Findings {
         Self { digests, skews_ms: Mutex::default(), full_disk_reported: Mutex::default() }
     }
 
-    /// The largest difference between this host's clock and another controller's.
+    /// Returns the largest difference between this host's clock and another controller's.
     pub(super) fn largest_skew_ms(&self) -> i64 {
         self.skews_ms.lock().values().map(|skew| skew.saturating_abs()).max().unwrap_or(0)
     }
 
-    /// True once in each period.
+    /// Rate-limits the full disk warning: returns true at most once per period.
     pub(super) fn is_time_to_report_full_disk(&self) -> bool {
         let mut reported = self.full_disk_reported.lock();
         let is_due = reported.is_none_or(|at| at.elapsed() >= REPORT_PERIOD);

@@ -1,7 +1,7 @@
-//! How consensus is tuned.
+//! Raft timeouts and snapshot thresholds.
 //!
-//! The defaults are for hosts in one region with disks that sync within tens of milliseconds: a dead leader is
-//! replaced within a second. On slower disks or longer ways raise the heartbeat and the election timeouts together.
+//! The defaults suit hosts in one region whose disks sync within tens of milliseconds: a dead leader is replaced within
+//! a second. With slower disks or higher network latency, raise the heartbeat and the election timeouts together.
 
 use std::time::Duration;
 
@@ -12,31 +12,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{LOG_MIB_BEFORE_SNAPSHOT, SNAPSHOT_CHUNK_BYTES};
 
-/// How consensus is tuned. Every member has a default.
+/// Raft timeouts and snapshot thresholds. Every field has a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
-    /// How often the leader is heard of. Also how long one message with log entries may take before it is sent again.
+    /// The leader's heartbeat interval. It is also how long a message with log entries may take before it is resent.
     pub heartbeat: NonZeroDuration,
-    /// The shortest election timeout. A controller draws its own between this and the longest. It stands for election
-    /// when it has not heard of the leader for twice its timeout: until the first half is over it also keeps others
-    /// from being elected.
+    /// The minimum election timeout. Each controller picks a random timeout between the minimum and the maximum. It
+    /// starts an election after twice that timeout without contact from the leader, and during the first half it also
+    /// rejects other candidates.
     pub election_timeout_min: NonZeroDuration,
-    /// The longest election timeout.
+    /// The upper bound of the randomly chosen election timeout.
     pub election_timeout_max: NonZeroDuration,
-    /// Log entries between two snapshots.
+    /// The number of log entries between two snapshots.
     pub snapshot_every_entries: u64,
-    /// Mebibytes of log entries between two snapshots, should they come first.
+    /// The log size in MiB that triggers a snapshot, if it is reached before `snapshot_every_entries`.
     pub snapshot_every_mib: u64,
-    /// Log entries that are kept though a snapshot has them, for followers that are a little behind.
+    /// The number of log entries retained although a snapshot covers them, for followers that are slightly behind.
     pub keep_entries: u64,
-    /// How long sending and installing the last part of a snapshot may take.
+    /// The timeout for sending and installing the last chunk of a snapshot.
     pub install_snapshot_timeout: NonZeroDuration,
-    /// How long a proposal is waited for; after that its outcome is unknown.
+    /// The timeout of a proposal, after which its outcome is unknown.
     pub propose_timeout: NonZeroDuration,
-    /// How long a linearizable read is waited for.
+    /// The timeout of a linearizable read.
     pub read_timeout: NonZeroDuration,
-    /// How long a new controller may take to catch up before it is told to ask again.
+    /// How long a joining controller may take to catch up before it has to repeat its join request.
     pub join_timeout: NonZeroDuration,
 }
 
@@ -46,8 +46,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             heartbeat: NonZeroDuration::from_millis(100),
-            // A leader is missed after 500 to 800 ms, plus one tick of 150 ms at most: less than a second. And a
-            // follower that waits half a second for its disk is not taken for lost.
+            // A follower detects a dead leader after 500 to 800 ms, plus at most one tick of 150 ms, so in under a
+            // second. A follower that waits half a second for its disk is still not considered lost.
             election_timeout_min: NonZeroDuration::from_millis(250),
             election_timeout_max: NonZeroDuration::from_millis(400),
             snapshot_every_entries: 20_000,
@@ -62,7 +62,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The defaults, with the heartbeat and the longest election timeout in proportion to this shortest one.
+    /// Returns the defaults, with the heartbeat and the maximum election timeout scaled in proportion to the minimum
+    /// election timeout `min`.
     pub fn with_election_timeout(min: NonZeroDuration) -> Self {
         let fifths = |count: u32| NonZeroDuration::new(min.get() * count / 5).unwrap_or(min);
         Self {
@@ -73,7 +74,7 @@ impl Config {
         }
     }
 
-    /// Every way in which the values contradict each other.
+    /// Validates the configuration, and returns a message for each invalid or contradictory value.
     pub fn mistakes(&self) -> Vec<String> {
         let (heartbeat, min, max) = (self.heartbeat, self.election_timeout_min, self.election_timeout_max);
         let mut mistakes = Vec::new();
@@ -106,13 +107,13 @@ impl Config {
         mistakes
     }
 
-    /// How long a controller may be silent before it does not count as reachable.
+    /// Returns how long a controller may go without responding before it counts as unreachable.
     pub(super) fn silence_max(&self) -> Duration {
         self.election_timeout_max.get() * 3
     }
 
-    /// openraft's own configuration. The election timeout is drawn here and not by openraft, so that one seed fixes
-    /// every choice of a simulated cluster.
+    /// Builds openraft's configuration. The random election timeout is chosen here instead of by openraft, so that one
+    /// seed determines every choice in a simulated cluster.
     pub(super) fn to_openraft(&self, entropy: &Entropy) -> openraft::Config {
         let (min, max) = (millis(self.election_timeout_min), millis(self.election_timeout_max));
         let election_timeout = min + entropy.below(max.saturating_sub(min));
@@ -120,7 +121,7 @@ impl Config {
             cluster_name: "berth".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: election_timeout,
-            // openraft draws from an open range: this leaves one number.
+            // openraft picks from a half-open range, so this leaves exactly one value.
             election_timeout_max: election_timeout + 1,
             install_snapshot_timeout: millis(self.install_snapshot_timeout),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
@@ -132,10 +133,10 @@ impl Config {
     }
 }
 
-/// More log than this would take a controller minutes to replay when it starts.
+/// The upper limit of `snapshot_every_mib`. A larger log would take a controller minutes to replay at startup.
 const SNAPSHOT_MIB_MAX: u64 = 16 << 10;
 
-/// Entries of one message to a follower; its bytes are bounded too.
+/// The maximum number of log entries in one message to a follower. The message's size in bytes is limited too.
 const PAYLOAD_ENTRIES: u64 = 512;
 
 fn millis(duration: NonZeroDuration) -> u64 {

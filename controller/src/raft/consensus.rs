@@ -1,6 +1,6 @@
-//! The handle that the rest of the controller holds: start, look, read, stop.
+//! `Consensus`, the handle through which the rest of the controller starts Raft, reads the state and stops Raft.
 //!
-//! Writes have a door of their own, [`crate::proposer::Proposer`]; who takes part is changed in [`super::membership`].
+//! Writes go through [`crate::proposer::Proposer`] instead, and membership changes are in [`super::membership`].
 
 mod assemble;
 
@@ -45,69 +45,66 @@ use crate::budget::Space;
 use crate::feed::{self, Feed};
 use assemble::{Place, spawn_until, start_with};
 
-/// A running member of the controllers' group, or one that is about to become a member. Cheap to clone.
+/// A handle to this controller's Raft node, which is a member of the cluster or about to become one. Cheap to clone.
 #[derive(Clone)]
 pub struct Consensus(Arc<Inner>);
 
-/// What consensus is started with.
+/// The parameters of `Consensus::start`.
 pub struct Setup {
-    /// Where the log and the snapshots are kept.
+    /// Where the Raft log and the snapshots are stored.
     pub storage: Storage,
-    /// Where the other controllers reach this one, as `host:port`.
+    /// The address at which other controllers reach this one, as `host:port`.
     pub address: String,
-    /// How it is tuned.
     pub config: Config,
-    /// Stamps commands.
+    /// The clock that timestamps commands.
     pub clock: Clock,
-    /// Draws the id at the first start, and the election timeout.
+    /// The random source for the controller id at the first start, and for the election timeout.
     pub entropy: Entropy,
     /// Connects to the other controllers.
     pub connector: Connector,
-    /// With which controllers call each other.
+    /// The access key with which controllers authenticate to each other.
     pub peer_key: AccessKey,
-    /// What is known of its cluster.
+    /// The cluster to start in: its id, seed addresses, and the join and recovery options.
     pub origin: Origin,
-    /// Told why this controller does not take part, for as long as that is so.
+    /// Reports why this controller is not ready while it cannot participate in the cluster.
     pub readiness: Readiness,
-    /// Whose tasks its tasks are.
+    /// The shutdown scope in which the background tasks of consensus are spawned.
     pub shutdown: Shutdown,
 }
 
-/// What a controller is told of its cluster before it looks at its data.
+/// What a controller's configuration says about its cluster, before the data directory is read.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// The cluster's id; empty where there is none to compare with.
+    /// The expected cluster id. If it is empty, the stored id is not checked.
     pub cluster_id: String,
-    /// Where other controllers may be, as `host:port`.
+    /// Addresses at which to look for other controllers, as `host:port`.
     pub seeds: Vec<String>,
-    /// Whether it was told to join, also if it was removed.
+    /// Whether the controller was started with `--join`, which lets it rejoin even after it was removed.
     pub joins: bool,
-    /// Begins the cluster again.
+    /// If set, recovers the cluster from this source after a permanent loss of quorum.
     pub salvage: Option<Salvage>,
 }
 
-/// Where the log and the snapshots are kept.
+/// Where the Raft log and the snapshots are stored.
 #[derive(Clone, Debug)]
 pub enum Storage {
-    /// In files below this directory.
+    /// Stored in files below this data directory.
     Directory(PathBuf),
-    /// In memory, for simulated controllers.
+    /// Stored in memory, for simulated controllers.
     Memory(MemoryDisk),
 }
 
-/// Why a linearizable read was not possible. A read may be tried again.
+/// The reason why a linearizable read failed. The read may be retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader could be asked before the time was over.
+    /// No leader confirmed the read before the deadline.
     #[error("timed out waiting for the leader to confirm the read: {0}")]
     NoLeader(String),
-    /// The leader answered, and this controller did not catch up in time.
+    /// The leader responded, but this controller did not catch up in time.
     #[error("this controller is behind: it did not reach revision {0} in time")]
     Behind(Revision),
-    /// Too many reads wait already.
     #[error("too many reads are waiting")]
     Overloaded,
-    /// This controller is stopping.
     #[error("this controller is stopping")]
     Stopping,
 }
@@ -117,10 +114,10 @@ struct Inner {
     address: String,
     config: Config,
     bounded: Bounded,
-    /// The reading of `bounded`.
+    /// The clock that `bounded` provides: the host's clock without its jumps.
     clock: Clock,
     findings: Findings,
-    /// What commands are stamped with.
+    /// The source of command timestamps.
     steady: Steady,
     entropy: Entropy,
     peer_key: AccessKey,
@@ -135,10 +132,10 @@ struct Inner {
     change_index: ReadIndex,
     lead: Lead,
     optimism: Optimism,
-    /// Held while who takes part is changed.
+    /// Held during a membership change.
     changing_members: Mutex<()>,
     disk: Option<Arc<Disk>>,
-    /// How often the cluster was begun again, as far as this controller knows.
+    /// The number of times that the cluster has been recovered, as far as this controller knows.
     generation: AtomicU64,
     seeds: Vec<String>,
     joining: Option<Vec<String>>,
@@ -146,13 +143,13 @@ struct Inner {
     ending: CancellationToken,
 }
 
-/// Between two attempts of a read to find the leader.
+/// The delay between a read's attempts to reach the leader.
 const READ_PAUSE: Duration = Duration::from_millis(20);
 
 // === impl Storage ===
 
 impl Storage {
-    /// Where the files are, if there are any.
+    /// Returns the data directory, or `None` for in-memory storage.
     pub(crate) fn directory(&self) -> Option<&Path> {
         match self {
             Self::Directory(directory) => Some(directory),
@@ -164,7 +161,8 @@ impl Storage {
 // === impl Consensus ===
 
 impl Consensus {
-    /// Reads what is stored and takes part again; a new controller waits until it is bootstrapped or taken in.
+    /// Loads the stored data and starts Raft. A new controller stays idle until it is bootstrapped or admitted to a
+    /// cluster.
     pub async fn start(setup: Setup) -> Result<Self, StartError> {
         let mistakes = setup.config.mistakes();
         if !mistakes.is_empty() {
@@ -202,44 +200,45 @@ impl Consensus {
         }
     }
 
-    /// This controller's id.
     pub fn id(&self) -> ControllerId {
         self.0.id
     }
 
-    /// Where the others reach this controller, as `host:port`.
+    /// Returns the address at which other controllers reach this one, as `host:port`.
     pub fn address(&self) -> &str {
         &self.0.address
     }
 
-    /// The newest state here. It may be behind the leader's: [`Self::linearize`] first if that matters.
+    /// Returns the newest local state, which may be behind the leader's. Call [`Self::linearize`] if that matters.
     pub fn view(&self) -> View {
         self.0.feed.view()
     }
 
-    /// Views and changes as they come.
+    /// Returns the feed that publishes each new view and its changes.
     pub fn feed(&self) -> &Feed {
         &self.0.feed
     }
 
-    /// Whom to ask to be taken in, when what was here before consensus began leaves nothing else.
+    /// Returns the addresses to send a join request to, if the startup check decided that this controller must join an
+    /// existing cluster.
     pub fn joining(&self) -> Option<&[String]> {
         self.0.joining.as_deref()
     }
 
-    /// Who leads.
+    /// Returns a watch of the current leader and term.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// Where the controllers are.
+    /// Returns a watch of the controllers' addresses.
     pub fn directory(&self) -> watch::Receiver<Directory> {
         self.0.directory.clone()
     }
 
-    /// A view that has every write which was acknowledged before this was called, by whichever controller.
+    /// Returns a view that contains every write that any controller acknowledged before this call.
     pub async fn linearize(&self) -> Result<View, ReadError> {
-        // Raft may be waiting for the disk. Nobody else can have acknowledged anything.
+        // Raft may be blocked on the full disk. This is the only controller, so no other can have acknowledged a write,
+        // and the local view is current.
         if self.is_alone_on_full_disk(0) && self.0.leadership.borrow().is_leader {
             return Ok(self.view());
         }
@@ -252,8 +251,8 @@ impl Consensus {
         }
     }
 
-    /// A view to validate a write on, and the condition for its command; see [`super::basis`]. On a follower this asks the leader.
-    /// Nothing when there is no leader at hand.
+    /// Returns a view to validate a write on, and the condition for its command; see [`super::basis`]. A follower
+    /// queries the leader for it. Returns `None` if no leader is available.
     pub async fn basis(&self) -> Option<(View, Condition)> {
         let deadline = Instant::now() + self.config().read_timeout.get();
         let (revision, term) = match self.0.lead.committed() {
@@ -265,26 +264,28 @@ impl Consensus {
         Some((view, Condition::Term(term)))
     }
 
-    /// The same without asking, on a follower whose view is probably current.
+    /// Returns the local view and a condition for a write without querying the leader, unlike `basis`. Returns `None`
+    /// unless this is a follower whose view is probably current.
     pub async fn local_basis(&self) -> Option<(View, Condition)> {
         let view = self.view();
         let condition = Condition::Revision(view.revision());
         self.0.optimism.trusts(&view).await.then_some((view, condition))
     }
 
-    /// A command's condition did not hold.
+    /// Records that the leader rejected a command because its condition did not hold.
     pub(crate) fn note_rejection(&self) {
         self.0.optimism.note_rejection();
     }
 
-    /// The revision and the term of a follower's basis.
+    /// Returns the committed revision and the term on which a follower validates a write. Returns `None` unless this
+    /// controller is an established leader.
     pub(super) async fn change_index(&self) -> Option<Index> {
         let (revision, term) = self.0.lead.committed()?;
         self.0.lead.commits.expedite(revision);
         Some(Index { revision, term: Some(term) })
     }
 
-    /// The revision that a read which begins now has to wait for.
+    /// Returns the read index: the revision that a linearizable read starting now must wait for.
     pub(super) async fn read_revision(&self, deadline: Instant) -> Result<Revision, ReadError> {
         loop {
             let round = tokio::time::timeout_at(deadline, self.0.read_index.get()).await;
@@ -302,9 +303,9 @@ impl Consensus {
         }
     }
 
-    /// Stops taking part and lets go of the files. Nothing that was acknowledged depends on it. Its tasks end with
-    /// this and not with the scope they are in, because calls that are under way at the end of the process still need
-    /// them: let the calls finish, stop, and only then drain.
+    /// Stops Raft and releases its files. Acknowledged writes are durable without this call. The background tasks end
+    /// here and not with their shutdown scope, because calls in flight at shutdown still need them: let the calls
+    /// finish, call `stop`, and only then drain the scope.
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         if let Err(error) = self.0.raft.shutdown().await {
@@ -312,7 +313,7 @@ impl Consensus {
         }
     }
 
-    /// Cancelled when this controller is about to end, before consensus stops.
+    /// Returns the token that is cancelled when this controller begins to shut down, before consensus stops.
     pub(super) fn ending(&self) -> &CancellationToken {
         &self.0.ending
     }
@@ -325,12 +326,12 @@ impl Consensus {
         &self.0.peers
     }
 
-    /// Where proposals go on the leader.
+    /// Returns the queue for proposals while this controller is the leader.
     pub(crate) fn submitter(&self) -> &Submitter {
         &self.0.submitter
     }
 
-    /// Where proposals go on every other controller.
+    /// Returns the queue for proposals that a follower forwards to the leader.
     pub(crate) fn forwarder(&self) -> &Submitter {
         &self.0.forwarder
     }
@@ -339,12 +340,12 @@ impl Consensus {
         &self.0.config
     }
 
-    /// The host's clock without its jumps; see [`super::time`].
+    /// Returns the host's clock with its jumps filtered out; see [`super::time`].
     pub(crate) fn clock(&self) -> &Clock {
         &self.0.clock
     }
 
-    /// The time for what goes into the log, and for what is compared with what is in it.
+    /// Returns the cluster time, for timestamps that go into the log or are compared with those in it.
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp::from_unix_ms(self.0.steady.unix_ms(|| self.feed().view().newest().unix_ms()))
     }
@@ -357,7 +358,7 @@ impl Consensus {
         &self.0.findings
     }
 
-    /// Where the log is; nothing when it is kept in memory.
+    /// Returns the data directory, or `None` if the log is in memory.
     pub(super) fn data_dir(&self) -> Option<&Path> {
         self.0.disk.as_ref().map(|disk| disk.data_dir())
     }
@@ -370,7 +371,7 @@ impl Consensus {
         &self.0.seeds
     }
 
-    /// How often the cluster was begun again from what was left of it.
+    /// Returns the number of times that the cluster has been recovered from a survivor or a backup.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Relaxed)
     }
@@ -387,17 +388,17 @@ impl Consensus {
         &self.0.changing_members
     }
 
-    /// The size of the log's files; nothing when it is kept in memory.
+    /// Returns the size of the log's files, or `None` if the log is in memory.
     pub(super) fn disk_bytes(&self) -> Option<u64> {
         self.0.disk.as_ref().and_then(|disk| disk.size_bytes().ok())
     }
 
-    /// How long the log took to become durable; nothing when it is kept in memory.
+    /// Returns the histogram of log sync durations, or `None` if the log is in memory.
     pub(super) fn sync_seconds(&self) -> Option<Histogram> {
         self.0.disk.as_ref().map(|disk| disk.sync_seconds())
     }
 
-    /// Whether this controller heard of `id` lately.
+    /// Returns whether this controller has recently heard from controller `id`.
     pub(super) fn is_reachable(&self, id: ControllerId) -> bool {
         self.0.peers.is_heard(id)
     }

@@ -1,7 +1,8 @@
-//! Finds out whether replicas have diverged, by comparing digests of their states.
+//! Detects diverged replicas by comparing digests of their states.
 //!
-//! A checkpoint is the state after an entry that moves the newest time into another period. That depends only on the log, so
-//! all controllers choose the same revisions without agreeing on them. Nothing is repaired: nobody knows which state is right.
+//! A checkpoint is the state after an entry that moves the state's newest timestamp into another period. This depends
+//! only on the log, so all controllers choose the same revisions without coordination. Nothing is repaired, because it
+//! is unknown which state is correct.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,31 +18,31 @@ use tracing::error;
 use super::ControllerId;
 use crate::compute;
 
-/// Between two checkpoints. A digest reads the whole state.
+/// The interval between two checkpoints. It is long because a digest reads the whole state.
 const PERIOD_MS: i64 = 600_000;
 
-/// Digests that are retained, for a controller that is behind.
+/// The number of digests retained, so that a lagging controller can still be compared.
 const RETAINED: usize = 4;
 
-/// The digests of one controller, and how they compare. Clones are the same.
+/// This controller's recent state digests, and how they compare with those of the others. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct Digests(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// The newest checkpoint, until its digest is computed. A replay skips the older ones.
+    /// The newest checkpoint whose digest is not computed yet. Older ones are overwritten, for example during a replay.
     waiting: Mutex<Option<View>>,
     arrived: Notify,
     own: Mutex<VecDeque<StateDigest>>,
     differs: Mutex<BTreeMap<ControllerId, bool>>,
 }
 
-/// Whether an entry that has moved the newest time like this ends in a checkpoint.
+/// Returns whether an entry that moved the state's newest timestamp from `before` to `after` produces a checkpoint.
 pub(super) fn is_checkpoint(before: Timestamp, after: Timestamp) -> bool {
     before.unix_ms() / PERIOD_MS != after.unix_ms() / PERIOD_MS
 }
 
-/// Another version may store the same state differently.
+/// Returns the version that digests are tagged with, because another version may serialise the same state differently.
 pub(super) fn version() -> String {
     format!("{}/{}", env!("CARGO_PKG_VERSION"), level::KNOWN)
 }
@@ -49,13 +50,13 @@ pub(super) fn version() -> String {
 // === impl Digests ===
 
 impl Digests {
-    /// Hands a checkpoint over, without waiting.
+    /// Queues a checkpoint for digest computation, without blocking.
     pub(super) fn offer(&self, checkpoint: View) {
         *self.0.waiting.lock() = Some(checkpoint);
         self.0.arrived.notify_one();
     }
 
-    /// Computes digests until it is dropped.
+    /// Computes the digests of queued checkpoints. Runs until it is dropped.
     pub(super) async fn run(self) {
         loop {
             self.0.arrived.notified().await;
@@ -66,17 +67,18 @@ impl Digests {
         }
     }
 
-    /// The most recent ones, oldest first.
+    /// Returns this controller's most recent digests, oldest first.
     pub(super) fn own(&self) -> Vec<StateDigest> {
         self.0.own.lock().iter().cloned().collect()
     }
 
-    /// Whether the state of each controller differed at the last comparison with it.
+    /// Returns, for each controller, whether its state differed from ours at the last comparison.
     pub(super) fn differences(&self) -> BTreeMap<ControllerId, bool> {
         self.0.differs.lock().clone()
     }
 
-    /// Compares with what another controller said, at the newest revision that both have.
+    /// Compares this controller's digests with those in another controller's response, at the newest revision that both
+    /// have.
     pub(super) fn compare(&self, other: &GreetResponse) {
         let (id, own) = (ControllerId::from(other.controller_id), self.own());
         let common = own.iter().rev().filter(|_| other.version == version()).find_map(|own| {
@@ -96,7 +98,7 @@ impl Digests {
         }
     }
 
-    /// Forgets the controllers that were removed.
+    /// Drops the comparison results of controllers that are not in `members`.
     pub(super) fn forget_all_but(&self, members: &[ControllerId]) {
         self.0.differs.lock().retain(|id, _| members.contains(id));
     }

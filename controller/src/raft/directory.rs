@@ -1,4 +1,4 @@
-//! Where the controllers are, as this one sees it.
+//! Publishes the addresses of the controllers, from this controller's view of the Raft membership.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use super::leadership::ServerMetrics;
 
-/// Addresses of the controllers that take part, as `host:port`, in the order of their ids.
+/// The addresses of all Raft members, as `host:port`, sorted by controller id.
 pub type Directory = Arc<[String]>;
 
 /// Keeps `directory` up to date until openraft ends.
@@ -23,7 +23,7 @@ pub(super) async fn follow(mut metrics: watch::Receiver<ServerMetrics>, director
                 has_changed
             });
         }
-        // Cancel-safe; an error means that openraft is gone.
+        // Cancel-safe. An error means that openraft has stopped.
         if metrics.changed().await.is_err() {
             return;
         }

@@ -1,4 +1,4 @@
-//! sled, and what it takes to be sure that something is on the device.
+//! The sled database, and the syncs that make its writes durable.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,75 +11,66 @@ use tokio::time::Instant;
 /// The database of one controller. Every write goes through sled's trees; [`Disk::sync`] makes them durable.
 pub(super) struct Disk {
     db: sled::Db,
-    /// The file that sled appends to, opened a second time: sled does not let us sync its own.
+    /// A second handle to the file that sled appends to, because sled does not let us sync its own handle.
     file: File,
     data_dir: PathBuf,
     sync_seconds: Histogram,
 }
 
-/// The directory below the data directory that belongs to sled.
+/// The subdirectory of the data directory that holds sled's files.
 const DIR: &str = "raft";
 
-/// What sled may keep of its pages in memory. The newest entries are in the log store's own tail, so this serves
-/// start-up and followers that are far behind.
+/// The size of sled's page cache. The log store caches the newest entries itself, so this cache only serves startup and
+/// followers that are far behind.
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// How long the process before may take to let go of the files: its supervisor may start us before it is quite gone, and
-/// sled's own threads outlive the database by a moment.
+/// How long to wait for the previous process to release the database lock. The supervisor may start us before that
+/// process has fully exited, and sled's threads briefly outlive the database.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(10);
 
-/// From a fast local disk to one that elections have to wait for.
+/// The histogram buckets for sync latency, from a fast local disk to one slow enough to delay elections.
 const SYNC_SECONDS: [f64; 10] = [0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0];
 
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// It cannot be created or opened.
     #[error("open the database in {}", path.display())]
     Open {
-        /// Where it should be.
         path: PathBuf,
-        /// What the system says.
         #[source]
         source: io::Error,
     },
-    /// Another process has it.
     #[error("the data directory {} is in use by another process", path.display())]
     InUse {
-        /// Where it is.
         path: PathBuf,
     },
-    /// It does not let itself be read.
     #[error("read from the database")]
     Read(#[source] io::Error),
-    /// It does not let itself be written.
     #[error("write to the database")]
     Write(#[source] io::Error),
-    /// It cannot be made durable.
     #[error("sync the database")]
     Sync(#[source] io::Error),
-    /// Something in it is not what this build writes.
+    /// A stored value is not in the format that this build writes.
     #[error("the stored {what} is malformed")]
     Malformed {
-        /// What.
+        /// The kind of value that is malformed.
         what: &'static str,
     },
-    /// A part of the log is missing.
     #[error("the log has a gap before entry {before}")]
     Hole {
-        /// The entry after it.
+        /// The index of the first entry after the gap.
         before: u64,
     },
-    /// The end of the log is missing.
+    /// The log has lost entries at its end that had been synced.
     #[error("the log ends {}, but had previously reached entry {synced}", after(*.last))]
     Short {
-        /// The newest entry that is there.
+        /// The index of the last entry that exists, or `None` if the log is empty.
         last: Option<u64>,
-        /// The newest that was on the device.
+        /// The index of the last entry that is known to have been synced.
         synced: u64,
     },
-    /// The newest vote is missing: another one could be given in the same term.
+    /// The latest vote was lost, so this controller could vote twice in the same term.
     #[error("the latest vote is missing")]
     VoteLost,
 }
@@ -96,7 +87,7 @@ impl Disk {
             .path(&path)
             .mode(sled::Mode::HighThroughput)
             .cache_capacity(CACHE_BYTES)
-            // Nothing is flushed behind our back: the log writer decides when, and waits for the device.
+            // Disable background flushes: the log writer decides when to flush, and waits for the device.
             .flush_every_ms(None);
         let db = open_released(&config).map_err(|error| match error {
             busy if is_locked(&busy) => DiskError::InUse { path: path.clone() },
@@ -110,28 +101,28 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where sled has its files.
+    /// Returns the directory of sled's files.
     pub(super) fn dir(&self) -> PathBuf {
         self.data_dir.join(DIR)
     }
 
-    /// Where this database and what stands beside it are.
+    /// Returns the data directory, which contains the database and the other Raft files.
     pub(super) fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// One tree for each concern.
+    /// Opens or creates the sled tree `name`. Each kind of data has its own tree.
     pub(super) fn tree(&self, name: &str) -> Result<sled::Tree, DiskError> {
         self.db.open_tree(name).map_err(DiskError::read)
     }
 
-    /// When this returns, everything that was written before it was called is on the device.
+    /// Makes all writes that preceded this call durable.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.db.flush()?;
         self.file.sync_data()
     }
 
-    /// Measures how long `sync` waits for the device.
+    /// Runs `sync` and records its duration in the sync latency histogram.
     pub(super) fn timed<T>(&self, sync: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let synced = sync();
@@ -139,12 +130,12 @@ impl Disk {
         synced
     }
 
-    /// How long syncing took.
+    /// Returns the histogram of sync durations.
     pub(super) fn sync_seconds(&self) -> Histogram {
         self.sync_seconds.clone()
     }
 
-    /// The size of the database's files.
+    /// Returns the size of the database's files.
     pub(super) fn size_bytes(&self) -> io::Result<u64> {
         Ok(self.db.size_on_disk()?)
     }
@@ -161,11 +152,11 @@ impl DiskError {
         Self::Write(error.into())
     }
 
-    /// Whether bytes are not what they were, rather than out of reach.
+    /// Returns whether the error means corrupt or lost data, as opposed to data that cannot be accessed.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Self::Open { source, .. } | Self::Read(source) => {
-                // sled's own words for a record that contradicts others have no kind of their own.
+                // sled reports inconsistent records with `ErrorKind::Other`.
                 matches!(
                     source.kind(),
                     io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::Other
@@ -181,12 +172,12 @@ fn after(last: Option<u64>) -> String {
     last.map_or_else(|| "before its first entry".to_owned(), |last| format!("at entry {last}"))
 }
 
-/// Makes a new, renamed or deleted name in `dir` durable.
+/// Syncs a directory, which makes file creations, renames and deletions in it durable.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Opens the database once nobody else has it, as long as that takes no longer than it should.
+/// Opens the database, retrying for up to `RELEASE_PATIENCE` while another process holds its lock.
 fn open_released(config: &sled::Config) -> io::Result<sled::Db> {
     let deadline = Instant::now() + RELEASE_PATIENCE;
     loop {
@@ -197,7 +188,8 @@ fn open_released(config: &sled::Config) -> io::Result<sled::Db> {
     }
 }
 
-/// sled reports the lock of another process as an error of no kind of its own.
+/// Returns whether another process holds the database lock. sled has no error kind for that, so the message is checked
+/// too.
 fn is_locked(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock || error.to_string().contains("could not acquire lock")
 }

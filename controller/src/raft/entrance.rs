@@ -1,17 +1,19 @@
-//! What comes before taking part: whether the data here is still this controller's word.
+//! The startup check before a controller participates in Raft: whether its data still contains everything that it has
+//! acknowledged.
 //!
-//! | What is found | What follows |
+//! | Situation | Action |
 //! |---|---|
-//! | nothing, and a cluster that has a leader answers | it is joined, also by who was told to begin one |
-//! | nothing, and a cluster without a leader responds | it waits for a leader instead of creating a second cluster |
-//! | damaged data, or older than what was acknowledged | it is set aside, and the others fill this controller again |
-//! | the same, and nobody leads | it waits for a leader, and neither votes nor serves |
-//! | the same, and there are no others | refused, with the ways out |
-//! | data of before the cluster was begun again | it is set aside, and the cluster joined |
-//! | data of a controller that was removed | the same once it is told to join; until then it waits |
-//! | data of another cluster | refused |
+//! | no data, and a cluster with a leader responds | join it, even with `--bootstrap` |
+//! | no data, and a cluster without a leader responds | wait for a leader instead of creating a second cluster |
+//! | corrupt data, or data older than what was acknowledged | quarantine it, and replicate the state from the other controllers |
+//! | corrupt data, and no leader | wait for a leader, without voting or serving |
+//! | corrupt data, and no other controllers | fail, with an error that lists the recovery options |
+//! | data from before the cluster was recovered | quarantine it, and join the cluster |
+//! | data of a removed controller | with `--join`, quarantine it and rejoin; otherwise wait |
+//! | data of another cluster | fail |
 //!
-//! Who is filled again takes part under a new id: what the former one promised is not known any more.
+//! A controller whose data was quarantined rejoins under a new id, because the votes and acknowledgements of its old id
+//! are lost.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -38,15 +40,15 @@ use super::standing::{self, Standing};
 use super::start_error::StartError;
 use super::{ControllerId, SnapshotMeta, identity, salvage};
 
-/// Data that is good to take part with.
+/// A data directory that has passed the startup check.
 pub(super) struct Opened {
     pub(super) stores: Stores,
     pub(super) standing: Standing,
-    /// Where to ask to be taken in, whatever the flags say.
+    /// The addresses to send a join request to, regardless of the command-line flags.
     pub(super) joining: Option<Vec<String>>,
 }
 
-/// What a data directory has.
+/// The opened contents of a data directory.
 pub(super) struct Stores {
     pub(super) disk: Arc<Disk>,
     pub(super) id: ControllerId,
@@ -55,42 +57,43 @@ pub(super) struct Stores {
     pub(super) newest: Option<(SnapshotMeta, Installation)>,
 }
 
-/// What this controller is by its own data.
+/// What this controller's own data and flags show, as input to the startup check.
 #[derive(Clone, Debug, Default)]
 struct Own {
     generation: u64,
-    /// The newest entry; none when it never took part.
+    /// The index of the newest entry, or `None` if this controller has never been in a cluster.
     last: Option<u64>,
-    /// What is wrong with its data.
+    /// A description of the corruption, if the data is corrupt.
     damage: Option<String>,
-    /// Whether it was told to join.
+    /// Whether the controller was started with `--join`.
     joins: bool,
 }
 
-/// What to do with it.
+/// The outcome of the startup check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Nobody objects.
+    /// Start with the existing data.
     GoOn,
-    /// There is no data yet, and a cluster that has a leader.
+    /// Join the cluster: this controller has no data yet, and the cluster has a leader.
     Join,
-    /// The data is worth nothing, for this reason, and others have it.
+    /// Quarantine the data for the given reason, and replicate the state from the other controllers.
     StartOver(String),
-    /// Neither vote nor serve, for this reason, until that changes.
+    /// Neither vote nor serve while the given reason holds.
     Wait(String),
 }
 
-/// Where data goes that is not used any more. What was there before goes.
+/// The subdirectory for quarantined data. Each quarantine replaces the previous one.
 pub(super) const ASIDE: &str = "set-aside";
 
-/// All that consensus keeps, in the order in which it can go: what is left after each step is refused or complete.
+/// All files and directories of consensus, in a crash-safe order of removal: after each step, the remainder is either
+/// complete or rejected at startup.
 pub(super) const KEPT: [&str; 4] = ["snapshots", log_store::SYNCED, standing::FILE, "raft"];
 
-/// While it waits, how often the others are asked, and how often that is told.
+/// The intervals at which a waiting startup polls the other controllers, and logs a warning.
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The data of `dir`, once it is good to take part with.
+/// Opens the data in `dir`, and waits until the startup check allows this controller to participate.
 pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Opened, StartError> {
     keep_to_owner(dir)?;
     salvage::finish(dir)?;
@@ -152,7 +155,7 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Ope
     }
 }
 
-/// Asks the others until there is something to do.
+/// Polls the other controllers until the verdict is something other than `Wait`.
 async fn settle(
     own: &Own,
     peers: &Peers,
@@ -196,7 +199,7 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
         };
     }
     let Some(leader) = leader else {
-        // Older controllers show their cluster only by naming its leader.
+        // Older versions do not set `has_cluster`, and show that they are in a cluster only by naming its leader.
         let member = heard.iter().find(|one| one.answer.has_cluster || one.answer.leader_id != 0);
         return match member.filter(|_| own.may_bootstrap()) {
             Some(member) => Verdict::Wait(format!(
@@ -228,7 +231,7 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
     }
 }
 
-/// Opens what is in `dir`. sled gives up on some damage by a panic.
+/// Opens the stores in `dir`. sled panics on some kinds of corruption, so a panic is returned as a read error.
 pub(super) async fn stores(dir: &Path, entropy: &Entropy) -> Result<Stores, StartError> {
     let (dir, entropy) = (dir.to_owned(), entropy.clone());
     let opened = tokio::task::spawn_blocking(move || Stores::open(&dir, &entropy)).await;
@@ -237,7 +240,7 @@ pub(super) async fn stores(dir: &Path, entropy: &Entropy) -> Result<Stores, Star
     })
 }
 
-/// Refuses the data of one cluster with the keys of another.
+/// Returns an error if the stored cluster id differs from the expected one. An empty id is not compared.
 pub(super) fn check_cluster(dir: &Path, found: &str, expected: &str) -> Result<(), StartError> {
     if found.is_empty() || expected.is_empty() || found == expected {
         return Ok(());
@@ -246,7 +249,7 @@ pub(super) fn check_cluster(dir: &Path, found: &str, expected: &str) -> Result<(
     Err(StartError::Foreign { path: dir.to_owned(), found, expected })
 }
 
-/// Takes everything of consensus out of `dir`, and says where it is.
+/// Moves all consensus data in `dir` to the quarantine directory, and returns that directory's path.
 pub(super) fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.join(ASIDE);
     if aside.exists() {
@@ -267,7 +270,7 @@ pub(super) fn move_if_there(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Sealed secrets and hashed keys are nobody else's business.
+/// Creates `dir` and restricts it to its owner, because it contains sealed secrets and hashed keys.
 fn keep_to_owner(dir: &Path) -> Result<(), StartError> {
     let failed = |source| StartError::from(DiskError::Open { path: dir.to_owned(), source });
     fs::create_dir_all(dir).map_err(failed)?;
@@ -283,7 +286,7 @@ fn keep_to_owner(dir: &Path) -> Result<(), StartError> {
 // === impl Own ===
 
 impl Own {
-    /// Whether it would create a new cluster, given `--bootstrap`.
+    /// Returns whether this controller would create a new cluster if it was started with `--bootstrap`.
     fn may_bootstrap(&self) -> bool {
         self.last.is_none() && self.damage.is_none() && !self.joins
     }

@@ -1,7 +1,7 @@
-//! Passing proposals on to the leader, on every other controller.
+//! Forwards proposals from a follower to the leader.
 //!
-//! A call costs more than the command in it, so what arrives while calls are on their way shares the next one, as on
-//! the leader it shares a log entry.
+//! An RPC costs more than the command in it, so proposals that arrive while calls are in flight are batched into the
+//! next call, just as the leader batches them into one log entry.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use super::submit::{
 };
 use crate::limits::{FORWARD_COMMANDS, FORWARDS_IN_FLIGHT, LAST_WORD};
 
-/// What calls to the leader are made with.
+/// Sends batches of proposals from this follower to the leader.
 pub(super) struct Forwarder {
     pub(super) id: ControllerId,
     pub(super) peers: Peers,
     pub(super) leadership: watch::Receiver<Leadership>,
-    /// How long a call may take; past it the outcome of its commands is unknown.
+    /// The timeout of a call to the leader, after which the outcome of its commands is unknown.
     pub(super) timeout: Duration,
 }
 
@@ -33,7 +33,7 @@ const CALLS: Bounds = Bounds { in_flight: FORWARDS_IN_FLIGHT, commands: FORWARD_
 // === impl Forwarder ===
 
 impl Forwarder {
-    /// Passes on what is submitted until the last submitter is gone.
+    /// Forwards submitted proposals until the last submitter is dropped.
     pub(super) async fn run(self, submissions: Submissions) {
         pump(submissions, CALLS, |batch| self.forward(batch)).await;
     }
@@ -53,7 +53,8 @@ impl Forwarder {
         }
     }
 
-    /// Waits for the leader's answer as long as it can be one: some time after the term is over, nobody knows.
+    /// Sends proposals to the leader and waits for its response. Shortly after the leader's term ends, it gives up with
+    /// an unknown outcome.
     async fn ask(&self, leader: &Leader, term: u64, request: ProposeRequest) -> Result<Vec<Answer>, Refusal> {
         let mut client = self.peers.client(&leader.address);
         let request = request_for(leader.id, request);
@@ -65,9 +66,9 @@ impl Forwarder {
         };
         let answer = tokio::select! {
             biased;
-            // Not cancel-safe, and need not be: what the leader makes of it is unknown then, and told so.
+            // Not cancel-safe, which is fine: if the call is cancelled, its outcome is reported as unknown.
             answer = tokio::time::timeout(self.timeout, client.propose(request)) => answer,
-            // Cancel-safe: as above.
+            // Cancel-safe: this branch only waits for the term to end.
             () = is_over => return Err(Refusal::Unknown),
         };
         let answer =

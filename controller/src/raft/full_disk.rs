@@ -1,7 +1,7 @@
-//! A cluster of one controller whose disk is full.
+//! Handles a full disk in a cluster of one controller.
 //!
-//! Among several controllers, the one with a full disk waits, and the others go on without it. A single controller has nobody
-//! to take over, so it rejects writes before they reach the log, and stays available for reads and backups.
+//! With several controllers, the one with a full disk waits, and the others continue without it. A single controller
+//! has no replacement, so it rejects writes before they reach the log, and stays available for reads and backups.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::budget::Space;
 // === impl Consensus ===
 
 impl Consensus {
-    /// Whether this is the only controller, and has no room for a proposal of this size.
+    /// Returns whether this is the only controller, and its disk has no space for a proposal of `bytes`.
     pub(super) fn is_alone_on_full_disk(&self, bytes: usize) -> bool {
         let Some(directory) = self.data_dir() else { return false };
         let is_alone = {
@@ -22,7 +22,7 @@ impl Consensus {
         is_alone && Space::of(directory).is_ok_and(|space| !space.has_room_for_proposal(bytes as u64))
     }
 
-    /// The data directory, if a proposal of this size has to be rejected for lack of room in it.
+    /// Returns the data directory if a proposal of `bytes` must be rejected because that directory is out of space.
     pub(crate) fn full_disk(&self, bytes: usize) -> Option<&Path> {
         let directory = self.data_dir().filter(|_| self.is_alone_on_full_disk(bytes))?;
         if self.findings().is_time_to_report_full_disk() {

@@ -1,8 +1,9 @@
-//! Controllers that say where they are and hear what the others know of them: before one takes part again, and while it
-//! cannot reach everybody.
+//! The `Greet` RPC, with which a controller announces its address and learns what the others know about it. It is sent
+//! at startup, and while any member is unreachable.
 //!
-//! Addresses stand in the log, and the log needs a majority to change. When all hosts come back with other addresses nobody
-//! finds one. So who greets is believed where it is, and who is named in flags is greeted at the address that it has now.
+//! Addresses are stored in the log, and changing the log needs a quorum. If all hosts restart with new addresses, no
+//! quorum can form. So the address in a greeting is trusted, and the seed addresses from the flags are greeted too,
+//! wherever they currently point.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,15 +20,15 @@ use super::consensus::Consensus;
 use super::membership::MembershipError;
 use super::peers::Peers;
 
-/// What a controller that was greeted said.
+/// A controller's response to a greeting.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Heard {
-    /// Where it was greeted.
+    /// The address that the greeting was sent to.
     pub(super) address: String,
     pub(super) answer: GreetResponse,
 }
 
-/// Its cluster was begun again from what another controller had, and goes on without this one's data.
+/// The cluster was recovered from another controller's data, so this controller's data is obsolete.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the cluster was recovered from the data of the controller at {leader}; this controller rejoins when it \
@@ -37,24 +38,25 @@ pub(super) struct Superseded {
     leader: String,
 }
 
-/// How long a controller may take to answer. Where nothing listens the refusal comes at once.
+/// The timeout of a greeting. An address without a listener fails immediately.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The same before a bootstrap. It delays the first start of a cluster whose other hosts drop packets.
+/// The timeout of a greeting before a bootstrap. It delays the first start of a cluster whose other hosts drop packets.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two attempts to find the others.
+/// The initial delay between attempts to find the other controllers.
 const BACKOFF_BASE: Duration = Duration::from_millis(200);
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 
-/// How often those are greeted who do not answer, while there is a leader.
+/// The interval between greetings to unresponsive members while the cluster has a leader.
 const SILENT_PERIOD: Duration = Duration::from_secs(10);
 
-/// Greets whoever is at these addresses, and the leader that they name.
+/// Greets the controllers at `addresses`, and any leader that they name. Returns the responses.
 pub(super) async fn greet(peers: &Peers, request: &GreetRequest, addresses: BTreeSet<String>) -> Vec<Heard> {
     greet_within(PATIENCE, peers, request, addresses).await
 }
 
-/// The same for a controller that creates a new cluster if it finds none. It must not take a slow controller for an absent one.
+/// Greets like `greet`, but with a longer timeout. A controller that bootstraps a new cluster if it finds none must not
+/// mistake a slow controller for an absent one.
 pub(super) async fn greet_before_bootstrap(
     peers: &Peers,
     request: &GreetRequest,
@@ -91,7 +93,7 @@ async fn greet_each(
     join_all(greetings).await.into_iter().flatten().collect()
 }
 
-/// The leader whose word counts for a controller of this generation: that of the newest one.
+/// Returns the response of the leader with the newest generation, ignoring leaders older than `generation`.
 pub(super) fn leading(heard: &[Heard], generation: u64) -> Option<&Heard> {
     let leads = |one: &&Heard| {
         one.answer.leader_id == one.answer.controller_id && one.answer.generation >= generation
@@ -102,7 +104,7 @@ pub(super) fn leading(heard: &[Heard], generation: u64) -> Option<&Heard> {
 // === impl Consensus ===
 
 impl Consensus {
-    /// What this controller says to one that greets it.
+    /// Builds the response to another controller's greeting, and records the sender's address if it is a member.
     pub(super) fn greeted(&self, request: &GreetRequest) -> GreetResponse {
         let id = ControllerId::from(request.controller_id);
         let metrics = self.raft().metrics().borrow().clone();
@@ -111,7 +113,7 @@ impl Consensus {
             self.peers().found(id, &request.address);
         }
         let leadership = self.leadership().borrow().clone();
-        // One that a majority does not hear may have been succeeded long ago.
+        // A leader without contact to a quorum may have been replaced long ago, so it does not name itself.
         let leader = leadership.leader.filter(|leader| leader.id != self.id() || leadership.is_leader);
         let replicated = metrics.replication.filter(|_| metrics.state == ServerState::Leader);
         GreetResponse {
@@ -132,7 +134,7 @@ impl Consensus {
         }
     }
 
-    /// What this controller says of itself.
+    /// Builds this controller's greeting: its id, address and generation.
     pub(super) fn greeting(&self) -> GreetRequest {
         GreetRequest {
             controller_id: self.id().get(),
@@ -141,8 +143,9 @@ impl Consensus {
         }
     }
 
-    /// Stays in touch with the others: tells them where this controller is when they know another address, looks for them
-    /// while nobody leads, and finds out when the cluster went on without it.
+    /// Maintains contact with the other controllers: announces this controller's address if they have an outdated one,
+    /// searches for them while there is no leader, and returns an error if the cluster was recovered without this
+    /// controller.
     pub(super) async fn keep_in_touch(self) -> Result<(), Superseded> {
         let mut backoff = Backoff::new(BACKOFF_BASE, BACKOFF_CAP, self.entropy().clone());
         let mut metrics = self.raft().metrics();
@@ -177,7 +180,7 @@ impl Consensus {
         }
     }
 
-    /// Whether the others know where this controller is.
+    /// Returns whether the Raft membership has this controller's current address.
     fn is_known_here(&self) -> bool {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow();
@@ -185,7 +188,7 @@ impl Consensus {
         known.is_some_and(|known| known.addr == self.address())
     }
 
-    /// Greets the members that do not answer, and who was named in flags while nobody leads.
+    /// Greets unreachable members, and also the seed addresses while there is no leader.
     async fn look_for_silent(&self) -> Result<(), Superseded> {
         let silent = self.members().into_iter().filter(|member| !member.reachable);
         let mut addresses: BTreeSet<String> = silent.map(|member| member.address).collect();

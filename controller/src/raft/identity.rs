@@ -1,4 +1,4 @@
-//! Who a controller is: a number drawn at its first start and kept with its log.
+//! The controller id: a random number that is generated at the first start and stored with the Raft log.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, DiskError};
 
-/// The name of a controller among its peers. Written as 16 hexadecimal digits; never zero.
+/// The Raft node id of a controller. Written as 16 hexadecimal digits; never zero.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ControllerId(u64);
@@ -17,7 +17,7 @@ pub struct ControllerId(u64);
 const TREE: &str = "identity";
 const KEY: &[u8] = b"controller_id";
 
-/// The id kept on `disk`. At the first start one is drawn, and kept before it is returned.
+/// Returns the id stored on `disk`. At the first start, it generates an id and syncs it before returning.
 pub(super) fn load_or_draw(disk: &Disk, entropy: &Entropy) -> Result<ControllerId, DiskError> {
     let tree = disk.tree(TREE)?;
     if let Some(bytes) = tree.get(KEY).map_err(DiskError::read)? {
@@ -34,7 +34,7 @@ pub(super) fn load_or_draw(disk: &Disk, entropy: &Entropy) -> Result<ControllerI
 // === impl ControllerId ===
 
 impl ControllerId {
-    /// A new id.
+    /// Generates a random, non-zero id.
     pub fn draw(entropy: &Entropy) -> Self {
         loop {
             let id = entropy.u64();
@@ -44,7 +44,7 @@ impl ControllerId {
         }
     }
 
-    /// As a number, for messages.
+    /// Returns the id as a number, for protobuf messages.
     pub fn get(self) -> u64 {
         self.0
     }

@@ -1,4 +1,5 @@
-//! The part of key rotation that concerns peers: which keys they have, and which key signs calls to them.
+//! The part of key rotation that concerns peer controllers: listing their keys, and choosing the key that signs calls
+//! to them.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 // === impl Consensus ===
 
 impl Consensus {
-    /// The keys of every member, given those of this controller.
+    /// Returns the keys of every controller: `own` for this one, and the queried keys of the others.
     pub(crate) async fn describe_keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
         let own = &own;
         let calls = self.members().into_iter().map(|member| async move {
@@ -36,7 +37,7 @@ impl Consensus {
         join_all(calls).await
     }
 
-    /// Signs calls to peers with this key from now on.
+    /// Switches to `key` for signing calls to other controllers.
     pub(crate) fn use_peer_key(&self, key: &AccessKey) {
         self.peers().signer().replace(key.access_key_id.clone(), Key::Secret(key.secret_access_key.clone()));
     }

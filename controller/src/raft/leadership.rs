@@ -1,4 +1,4 @@
-//! Who leads, as this controller sees it.
+//! Tracks the Raft leader, from this controller's point of view.
 
 use berth_process::telemetry::chain;
 use openraft::error::Fatal;
@@ -11,35 +11,34 @@ use tracing::{error, info};
 use super::ControllerId;
 use super::config::Config;
 
-/// Who leads, as this controller sees it. What it sees may be old: only the log decides.
+/// This controller's view of the current leader. It may be stale: only the log is authoritative.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The newest term known.
+    /// The newest Raft term that this controller knows of.
     pub term: u64,
-    /// The leader of that term; nobody while one is elected.
+    /// The leader of that term, or `None` during an election.
     pub leader: Option<Leader>,
-    /// Whether this controller leads, its state has everything that was committed before it did, and a majority
-    /// still answers it. What only the leader does runs while this is so.
+    /// Whether this controller is the leader, has applied everything that earlier leaders committed, and is still in
+    /// contact with a quorum. Leader-only work runs while this is true.
     pub is_leader: bool,
 }
 
-/// A controller that leads.
+/// The id and address of the Raft leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its id.
     pub id: ControllerId,
-    /// Where the others reach it, as `host:port`.
+    /// The address at which other controllers reach the leader, as `host:port`.
     pub address: String,
 }
 
-/// openraft stopped by itself: its storage failed, or it met a state that it should never be in.
+/// openraft stopped on its own, because its storage failed or it panicked.
 #[derive(Debug, thiserror::Error)]
 #[error("consensus has stopped")]
 pub struct Stopped(#[source] Fatal<ControllerId>);
 
 pub(super) type Metrics = RaftMetrics<ControllerId, BasicNode>;
 
-/// The part of them that does not change with every entry.
+/// The subset of openraft's metrics that does not change with every log entry.
 pub(super) type ServerMetrics = RaftServerMetrics<ControllerId, BasicNode>;
 
 /// Keeps `leadership` up to date until openraft ends.
@@ -63,10 +62,12 @@ pub(super) async fn follow(
         }
         leadership.send_if_modified(|before| update(before, now.clone()));
         if is_steady {
-            // The metrics change several times for each write. Only a quorum's silence does not show in the server's.
+            // The full metrics change several times per write, so wait on the server metrics instead. The timeout
+            // catches a lost quorum, the only relevant change that they do not show.
             let _ = tokio::time::timeout(config.heartbeat.get(), server.changed()).await;
         }
-        // Cancel-safe; an error means that openraft is gone. It says so before it goes, unless it panicked.
+        // Cancel-safe. An error means that openraft has stopped. Unless it panicked, it reports the reason in its
+        // metrics first.
         if metrics.changed().await.is_err() {
             leadership.send_replace(Leadership { term: now.term, ..Leadership::default() });
             return if stopping.is_cancelled() { Ok(()) } else { ended(Fatal::Panicked) };
@@ -74,7 +75,8 @@ pub(super) async fn follow(
     }
 }
 
-/// openraft publishes the server's metrics first, so the others may be older.
+/// Returns whether the full metrics match the server metrics. openraft publishes the server metrics first, so the full
+/// ones may lag.
 fn agree(metrics: &Metrics, server: &ServerMetrics) -> bool {
     (metrics.vote, metrics.state, metrics.current_leader, metrics.membership_config.log_id())
         == (server.vote, server.state, server.current_leader, server.membership_config.log_id())
@@ -124,7 +126,8 @@ fn observe(metrics: &Metrics, config: &Config) -> Leadership {
     }
 }
 
-/// The leader, if it can be reached: one that removed itself is still the leader of its term, and leads nobody.
+/// Returns the leader if it is still an active member. A leader that removed itself remains the leader of its term, but
+/// leads no cluster.
 fn leader(metrics: &Metrics, id: ControllerId) -> Option<Leader> {
     let (_id, member) = metrics.membership_config.nodes().find(|(member, _)| **member == id)?;
     let leads = id != metrics.id || metrics.state == ServerState::Leader;
@@ -134,7 +137,7 @@ fn leader(metrics: &Metrics, id: ControllerId) -> Option<Leader> {
 // === impl Leadership ===
 
 impl Leadership {
-    /// Whether `id` leads, by what is seen.
+    /// Returns whether controller `id` is the leader, as far as this controller knows.
     pub(crate) fn is_led_by(&self, id: ControllerId) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.id == id)
     }

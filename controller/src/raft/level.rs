@@ -1,4 +1,4 @@
-//! Raises the level of the log ([`berth_model::level`]) as soon as every controller understands more.
+//! Raises the feature level of the log ([`berth_model::level`]) as soon as every controller supports the higher level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +11,19 @@ use super::ControllerId;
 use super::consensus::Consensus;
 use super::greeting::greet;
 
-/// Between two times that the others are asked.
+/// The interval between polls of the other controllers' feature levels.
 const PERIOD: Duration = Duration::from_secs(5);
 
 // === impl Consensus ===
 
 impl Consensus {
-    /// Asks the others, while this controller leads, until the log may have everything that this build knows.
+    /// Polls the other controllers while this one is the leader, until the log's feature level is the highest that this
+    /// build supports.
     pub(super) async fn raise_level(self) {
         let mut leadership = self.leadership();
         // An error means that this controller is stopping.
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            // A new leader may not have applied yet what raised it.
+            // A new leader may not have applied the entry that raised the level yet, so read linearizably.
             if self.linearize().await.is_ok() {
                 if self.view().level() >= level::KNOWN {
                     return;
@@ -34,7 +35,7 @@ impl Consensus {
     }
 
     async fn raise_if_known(&self) {
-        // Nobody joins meanwhile.
+        // Hold the lock so that no controller joins while the level is raised.
         let _alone = self.changing_members().lock().await;
         let others: BTreeMap<ControllerId, String> = self
             .members()

@@ -1,9 +1,8 @@
-//! The log on disk: openraft's view of the [writer](writer), the [newest entries](tail) and what is
-//! [stored](stored) in sled.
+//! The on-disk Raft log: openraft's storage interface over the [writer](writer), the [newest entries](tail) in memory
+//! and the entries [stored](stored) in sled.
 //!
-//! An append returns as soon as the entries can be read, and calls back when they are on the device. A truncation, a
-//! purge and a vote return when they are on the device. Reads never see a purged entry, though it may be in sled for
-//! a while longer.
+//! An append returns as soon as the entries are readable, and calls back when they are durable. A truncation, a purge
+//! and a vote return when they are durable. Reads never see a purged entry, although it may stay in sled for a while.
 
 mod change;
 mod footprint;
@@ -41,7 +40,7 @@ use synced::{Reach, Synced};
 use tail::Tail;
 use writer::Writer;
 
-/// The log of one controller. Clones are the same log.
+/// The on-disk Raft log of one controller. Clones share the log.
 #[derive(Clone)]
 pub(super) struct LogStore {
     tail: Arc<Mutex<Tail>>,
@@ -53,7 +52,7 @@ pub(super) struct LogStore {
 
 const TREE: &str = "log";
 
-/// The name of the note of how far the log came, which stands beside the database.
+/// The name of the file, next to the database, that records how far the log was synced.
 pub(super) const SYNCED: &str = synced::FILE;
 
 // === impl LogStore ===
@@ -85,33 +84,35 @@ impl LogStore {
         Ok(Self { tail, log, votes, writer: writer?, writes: Arc::default() })
     }
 
-    /// The index of the newest entry, purged or not.
+    /// Returns the index of the newest entry, even if it was purged.
     pub(super) fn last(&self) -> Option<u64> {
         self.tail.lock().last().map(|last| last.index)
     }
 
-    /// Where the log begins: the newest purged entry.
+    /// Returns the id of the newest purged entry. The log starts after it.
     pub(super) fn cut(&self) -> Option<LogId> {
         self.tail.lock().cut()
     }
 
-    /// About how many bytes the entries after `index` have; never too few.
+    /// Returns an upper estimate of the size in bytes of the entries after `index`.
     pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
         self.tail.lock().footprint().bytes_after(index)
     }
 
-    /// About how many bytes the entries after one index and up to another have.
+    /// Returns the approximate size in bytes of the entries after `after`, up to and including `upto`.
     pub(super) fn bytes_between(&self, after: Option<u64>, upto: Option<u64>) -> u64 {
         let tail = self.tail.lock();
         tail.footprint().bytes_after(after).saturating_sub(tail.footprint().bytes_after(upto))
     }
 
-    /// The index to purge to so that no more than about `bytes` are left; nothing when that is so already.
+    /// Returns the index to purge up to so that at most about `bytes` remain, or `None` if the log is already that
+    /// small.
     pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
         self.tail.lock().footprint().index_leaving(bytes)
     }
 
-    /// The entries of `range`, as far as they are there without a gap and within `bytes_max`; at least one.
+    /// Reads the entries of `range`, stopping at a gap or once they total `bytes_max`. The size limit never excludes
+    /// the first entry.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
         let (below, newest) = self.tail.lock().read(&range, bytes_max);
         if below.is_empty() {
@@ -146,7 +147,7 @@ impl LogStore {
         Change::Append { entries: encoded, write }
     }
 
-    /// The id of the entry before `index`.
+    /// Returns the id of the entry before `index`.
     fn log_id_before(&self, index: u64) -> Result<Option<LogId>, DiskError> {
         let Some(before) = index.checked_sub(1) else { return Ok(None) };
         let (kept, cut) = {
@@ -174,7 +175,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(bounds(&range), usize::MAX).await.map_err(|error| log_error(ErrorVerb::Read, &error))
     }
 
-    /// What one message to a follower carries: bounded in bytes, not only in entries.
+    /// Reads the entries for one message to a follower, limited in bytes as well as in number.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         self.read(start..end, APPEND_BYTES).await.map_err(|error| log_error(ErrorVerb::Read, &error))
     }
@@ -206,7 +207,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// The hint may have reached the disk without the entry it speaks of: then it is of no use.
+    /// Returns the stored commit hint. It is ignored if it reached the disk without the entry that it refers to.
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
         let committed = self.writer.committed();
         let last = self.tail.lock().last();
@@ -236,7 +237,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// Every entry from `first` on that can be read without a gap, and why there are no more, unless that is the end.
+/// Reads consecutive entries from `first` on, for recovery. Also returns the reason if they stop before the true end of
+/// the log.
 pub(super) fn readable(disk: &Disk, first: u64) -> Result<(Option<String>, Vec<Entry>), DiskError> {
     let log = disk.tree(TREE)?;
     catch_up(disk, &log, &VoteStore::open(disk)?)?;
@@ -254,21 +256,22 @@ pub(super) fn readable(disk: &Disk, first: u64) -> Result<(Option<String>, Vec<E
     Ok((short.map(|synced| DiskError::Short { last, synced }.to_string()), entries))
 }
 
-/// Gives sled what only the journal may have.
+/// Replays the journal into sled, which may lack the most recent changes, and starts a new journal generation.
 fn catch_up(disk: &Disk, log: &sled::Tree, votes: &VoteStore) -> Result<Journal, DiskError> {
     let (mut journal, records) = Journal::open(&disk.dir(), votes.generation()?).map_err(DiskError::Read)?;
     for record in records {
         record.changes.iter().try_for_each(|change| change.apply(log, votes))?;
         votes.put_committed(record.committed.as_ref()).map_err(DiskError::write)?;
     }
-    // Also where nothing was read: what comes after a damaged record must not follow a new one.
+    // Start a new generation even if nothing was replayed, so that stale records behind a corrupt one are never read
+    // after a new record.
     let generation = votes.next_generation()?;
     disk.sync().map_err(DiskError::Sync)?;
     journal.begin(generation).map_err(DiskError::Write)?;
     Ok(journal)
 }
 
-/// What was on the device once has to be there still.
+/// Returns an error if the log or the vote is older than what was recorded as synced.
 fn is_all_there(found: &Reach, noted: &Reach) -> Result<(), DiskError> {
     match noted.last {
         Some(synced) if found.last < Some(synced) => Err(DiskError::Short { last: found.last, synced }),
@@ -303,8 +306,8 @@ fn read_log_id(log: &sled::Tree, index: u64) -> Result<Option<LogId>, DiskError>
     Ok(stored::read(log, index..index + 1, usize::MAX)?.first().map(|(entry, _bytes)| entry.log_id))
 }
 
-/// The index of the newest entry after the `cut`. An entry at the end that is not whole was never acknowledged, for
-/// nothing is before it is synced: what there is of it is dropped. A gap anywhere else is damage.
+/// Scans the log after `cut`, and returns the index of the newest complete entry and the log's footprint. An incomplete
+/// last entry was never synced, and so never acknowledged, and is dropped. A gap anywhere else is corruption.
 fn drop_torn_entry(log: &sled::Tree, cut: Option<LogId>) -> Result<(Option<u64>, Footprint), DiskError> {
     let first = cut.map_or(0, |cut| cut.index + 1);
     let mut whole = None;

@@ -1,10 +1,11 @@
-//! Who takes part: bootstrap, join, remove, list.
+//! Raft membership: bootstrapping a cluster, and adding, removing and listing controllers.
 //!
-//! A new controller first learns the log without a vote and is given one when it has caught up, so a slow disk or a
-//! wrong address never costs the others their majority. One that is removed first loses its vote, while it still
-//! hears of it, and then its place: it does not stand for election against those who removed it.
+//! A new controller first replicates the log as a learner, and becomes a voter once it has caught up, so a slow disk or
+//! a wrong address never costs the cluster its quorum. A removed controller is first demoted to a learner, while it
+//! still receives the log, and only then dropped. It thus learns of its removal and does not start elections against
+//! the remaining members.
 //!
-//! Everything here is safe to repeat. Changes are made by the leader, one after the other.
+//! Every operation here is idempotent. The leader makes the changes, one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,53 +22,49 @@ use super::consensus::Consensus;
 use super::peers::request_for;
 use super::{ControllerId, LogId};
 
-/// A controller that takes part, as the asked one knows it.
+/// A member of the Raft cluster, as seen by the controller that lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
     pub id: ControllerId,
-    /// Where the others and clients reach it, as `host:port`.
+    /// The address at which other controllers and clients reach the member, as `host:port`.
     pub address: String,
-    /// Whether it counts towards the majority.
+    /// Whether the member counts towards the quorum. If not, it is a learner.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether the member is the Raft leader.
     pub leader: bool,
-    /// The newest log entry known to be on its disk. A follower only knows its own.
+    /// The index of the newest log entry known to be on the member's disk. A follower knows only its own.
     pub log_index: Option<u64>,
-    /// Whether the asked controller heard of it lately. A follower only hears of the leader.
+    /// Whether the listing controller has recently heard from the member. A follower hears only from the leader.
     pub reachable: bool,
 }
 
-/// Why who takes part was not changed.
+/// The reason why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Only the leader can, and this is not it.
+    /// Only the leader can change the membership.
     #[error("this controller is not the leader")]
     NotLeader,
-    /// There is no such controller.
     #[error("there is no controller {0}")]
     Unknown(ControllerId),
-    /// Without it too few would be left.
+    /// Too few reachable voters would remain for a quorum.
     #[error("cannot remove controller {id}: {reason}")]
     NoMajority {
-        /// Which was to go.
+        /// The controller that was to be removed.
         id: ControllerId,
-        /// What would be left.
+        /// Why the remaining voters would have no quorum.
         reason: String,
     },
-    /// Another change is not finished. Ask again.
+    /// Another membership change is unfinished. The request may be retried.
     #[error("another membership change is in progress")]
     InProgress,
-    /// It has not caught up yet. Ask again.
+    /// The joining controller is still replicating the log. The request may be retried.
     #[error("controller {0} has not caught up with the log yet")]
     CatchingUp(ControllerId),
-    /// Nobody took it in.
     #[error("no controller accepted the join request: {0}")]
     Refused(String),
-    /// It does not understand what is in the log.
+    /// The joining controller does not support the feature level of the log.
     #[error("the cluster's controllers run a newer version: upgrade this controller, then restart it")]
     TooOld,
-    /// This controller is stopping.
     #[error("this controller is stopping")]
     Stopping,
 }
@@ -75,13 +72,13 @@ pub enum MembershipError {
 type WriteError = RaftError<ControllerId, ClientWriteError<ControllerId, BasicNode>>;
 type Members = Membership<ControllerId, BasicNode>;
 
-/// Entries that a new controller may be behind when it gets its vote; the rest takes milliseconds.
+/// The number of entries that a new controller may lag by when it becomes a voter. Replicating them takes milliseconds.
 const CAUGHT_UP_WITHIN: u64 = 64;
 
-/// How long a controller that lost its vote may take to hear of it, before it is taken out all the same.
+/// How long to wait for a demoted controller to learn of its demotion before it is removed anyway.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Between two attempts to be taken in.
+/// The initial delay between attempts to join the cluster.
 const JOIN_BACKOFF_BASE: Duration = Duration::from_millis(200);
 const JOIN_BACKOFF_CAP: Duration = Duration::from_secs(5);
 
@@ -116,7 +113,7 @@ impl Consensus {
                 info!(controller_id = %self.id(), address = self.address(), "bootstrapped a new cluster");
                 Ok(())
             }
-            // Somebody was faster; either way there is a cluster.
+            // The node was initialised concurrently, so a cluster exists either way.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
                 Err(MembershipError::Refused(error.to_string()))
@@ -125,8 +122,8 @@ impl Consensus {
         }
     }
 
-    /// Asks the controllers at `seeds` to be taken in, again and again until one of them does. Its own service has to be
-    /// reachable by then. The caller sets the deadline, if there is to be one.
+    /// Sends join requests to `seeds` until one succeeds. This controller's peer service must already be reachable.
+    /// There is no timeout: the caller sets one if needed.
     pub async fn join(&self, seeds: &[String]) -> Vec<Member> {
         let mut backoff = Backoff::new(JOIN_BACKOFF_BASE, JOIN_BACKOFF_CAP, self.entropy().clone());
         loop {
@@ -146,13 +143,13 @@ impl Consensus {
     pub(super) async fn ask_to_join(&self, seed: &str) -> Result<Vec<Member>, MembershipError> {
         let (controller_id, address) = (self.id().get(), self.address().to_owned());
         let message = proto::JoinRequest { controller_id, address, level: level::KNOWN };
-        // For whoever is there: a seed is only known by its address.
+        // The request names no target controller id, because a seed is known only by its address.
         let call = self.peers().client(seed).join(message).await;
         let answer = call.map_err(|status| MembershipError::Refused(status.message().to_owned()))?;
         Ok(answer.into_inner().members.into_iter().map(Member::from).collect())
     }
 
-    /// Takes a controller in, or makes its changed address known. On the leader.
+    /// Adds a controller to the cluster, or updates its address. Runs on the leader.
     pub(super) async fn admit(
         &self,
         id: ControllerId,
@@ -179,7 +176,7 @@ impl Consensus {
             let replaced: Vec<_> =
                 self.former(id, address).into_iter().filter(|one| voters.remove(one)).collect();
             voters.insert(id);
-            // One step: the place of the former one is never a vote that is missing.
+            // Swap the voters in one change, so that the replaced controller never counts as an extra, missing vote.
             self.change(ChangeMembers::ReplaceAllVoters(voters), false).await?;
             info!(controller_id = %id, address, ?replaced, "a controller was added");
             let former = self.former(id, address);
@@ -190,7 +187,7 @@ impl Consensus {
         Ok(self.members())
     }
 
-    /// Passes a new controller's request on to the leader.
+    /// Forwards a join request to the leader.
     pub(super) async fn pass_on_join(
         &self,
         request: proto::JoinRequest,
@@ -202,8 +199,8 @@ impl Consensus {
         call.map(tonic::Response::into_inner)
     }
 
-    /// Takes a controller out for good. Refused when those that are left could not form a majority. A leader may
-    /// remove itself: another is elected. On the leader.
+    /// Permanently removes a controller. Returns an error if the remaining voters could not form a quorum. The leader
+    /// may remove itself, and another is then elected. Runs on the leader.
     pub async fn remove(&self, id: ControllerId) -> Result<(), MembershipError> {
         let _alone = self.changing_members().lock().await;
         if !self.leadership().borrow().is_led_by(self.id()) {
@@ -215,7 +212,7 @@ impl Consensus {
         let ids = BTreeSet::from([id]);
         if self.is_voter(id) {
             self.check_majority_without(id)?;
-            // A leader cannot take itself out in a second step: it leads no more after the first.
+            // A leader removes itself in one step, because it could not perform a second step after losing its vote.
             let stays = id != self.id();
             self.change(ChangeMembers::RemoveVoters(ids.clone()), stays).await?;
         }
@@ -227,17 +224,19 @@ impl Consensus {
         Ok(())
     }
 
-    /// Who takes part.
+    /// Returns the members of the Raft cluster.
     pub fn members(&self) -> Vec<Member> {
         self.numbered_members().1
     }
 
-    /// Who takes part, and a number that is greater the later that was decided; 0 before anything was.
+    /// Returns the members and a version number that increases with each membership change. It is 0 before the first
+    /// membership exists.
     pub fn numbered_members(&self) -> (u64, Vec<Member>) {
         let metrics = self.raft().metrics().borrow().clone();
         let number = metrics.membership_config.log_id().map_or(0, |decided| decided.index + 1);
         let membership = metrics.membership_config.membership();
-        // While voters change, both majorities are needed, and who is not in both can be spared or is not there yet.
+        // A joint configuration needs both quorums. A member that is not in both voter sets is leaving or still
+        // joining, and is not reported as a voter.
         let majorities = membership.get_joint_config();
         let votes =
             |id: &ControllerId| !majorities.is_empty() && majorities.iter().all(|voters| voters.contains(id));
@@ -258,8 +257,8 @@ impl Consensus {
         (number, membership.nodes().map(member).collect())
     }
 
-    /// Who else was at this address. A controller that lost its disk comes back with another id, and the one that it was is
-    /// gone: `id` answers there.
+    /// Returns the other members registered at `address`. A controller that lost its disk rejoins with a new id, and
+    /// its old id is dead because `id` responds at that address.
     fn former(&self, id: ControllerId, address: &str) -> BTreeSet<ControllerId> {
         let membership = self.membership();
         let others = membership.nodes().filter(|(other, place)| **other != id && place.addr == address);
@@ -269,7 +268,8 @@ impl Consensus {
             .collect()
     }
 
-    /// Finishes a change of members that a leader began before this one: until then two majorities are needed. On the leader.
+    /// Completes membership changes that a previous leader left in a joint configuration, which needs two quorums. Acts
+    /// only on the leader.
     pub(super) async fn finish_changes(self) {
         let mut metrics = self.raft().server_metrics();
         let is_begun = |metrics: &super::leadership::ServerMetrics| {
@@ -278,7 +278,7 @@ impl Consensus {
         };
         // An error means that this controller is stopping.
         while metrics.wait_for(is_begun).await.is_ok() {
-            // Whoever began it here is at it.
+            // If this controller started the change, the lock is held until that call completes it.
             let _alone = self.changing_members().lock().await;
             if is_begun(&metrics.borrow()) {
                 let finished = self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
@@ -292,12 +292,12 @@ impl Consensus {
         self.raft().metrics().borrow().membership_config.membership().clone()
     }
 
-    /// Whether a controller counts towards the majority, as this one knows it.
+    /// Returns whether a controller is a voter in the locally known membership.
     pub fn is_voter(&self, id: ControllerId) -> bool {
         self.membership().voter_ids().any(|voter| voter == id)
     }
 
-    /// The rest must not only be enough on paper: a majority of it has to answer.
+    /// Returns an error unless a majority of the voters that remain without `id` is reachable.
     fn check_majority_without(&self, id: ControllerId) -> Result<(), MembershipError> {
         let rest: BTreeSet<ControllerId> =
             self.membership().voter_ids().filter(|voter| *voter != id).collect();
@@ -331,13 +331,15 @@ impl Consensus {
         debug!(controller_id = %id, heard = heard.is_ok(), "a controller is no longer a voter");
     }
 
-    /// Until the log of `id` is no more than `behind` entries behind what the log of this controller is now.
+    /// Waits until controller `id` has replicated the log to within `behind` entries of this controller's current last
+    /// index.
     async fn wait_for_log(&self, id: ControllerId, deadline: Instant, behind: u64) -> Result<(), ()> {
         let mut metrics = self.raft().metrics();
         let target = metrics.borrow().last_log_index.unwrap_or(0).saturating_sub(behind);
         let reached = metrics.wait_for(|metrics| {
             let logs = metrics.replication.as_ref();
-            // Leading no more, this controller will never know; the change that follows tells the caller.
+            // After losing leadership, this controller sees no replication progress, so stop waiting. The membership
+            // change that follows returns the error.
             logs.is_none_or(|logs| logs.get(&id).copied().flatten().is_some_and(|log| log.index >= target))
         });
         let reached = tokio::time::timeout_at(deadline, reached).await;

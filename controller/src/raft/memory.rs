@@ -1,7 +1,8 @@
-//! A log that is kept in memory, for simulated controllers. It "survives" as long as somebody holds the
-//! [`MemoryDisk`]: a simulated crash drops the controller and keeps the disk.
+//! An in-memory Raft log for simulated controllers. It persists as long as a clone of the [`MemoryDisk`] exists: a
+//! simulated crash drops the controller and retains the disk.
 //!
-//! A sync may take time, and a power failure loses what was not synced. No thread is involved, so a simulated run depends on its seed alone.
+//! A sync may take simulated time, and a power failure loses unsynced data. No threads are involved, so a simulated run
+//! depends only on its seed.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -18,14 +19,14 @@ use super::overlap::{self, Syncing};
 use super::snapshot_store::InMemory;
 use super::{ControllerId, Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 
-/// What one simulated controller keeps. Clones are the same disk.
+/// The simulated disk of one controller. Clones share the contents.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     log: Arc<Mutex<Log>>,
     pub(super) snapshot: Arc<Mutex<Option<InMemory>>>,
-    /// Draws the duration of a sync. Without it everything is durable at once.
+    /// Returns the duration of each sync. With `None`, writes are durable immediately.
     latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
-    /// A planted bug: a leader's append is reported as synced before it is.
+    /// An injected bug for tests: a leader's append is reported as synced before it is.
     lies: bool,
 }
 
@@ -36,38 +37,38 @@ struct Log {
     vote: Option<Vote>,
     committed: Option<LogId>,
     cut: Option<LogId>,
-    /// The newest entry, and the commit hint, that a power failure leaves.
+    /// The last entry index and the commit hint that would survive a power failure.
     synced: (Option<u64>, Option<LogId>),
 }
 
 // === impl MemoryDisk ===
 
 impl MemoryDisk {
-    /// A disk whose syncs take time.
+    /// Creates a disk on which each sync takes the time that `latency` returns.
     pub fn slow(latency: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { latency: Some(Arc::new(latency)), ..Self::default() }
     }
 
-    /// The same disk, on which a leader does not wait for its syncs.
+    /// Returns this disk with an injected bug: a leader's appends are reported as synced before they are.
     #[cfg(test)]
     pub(super) fn lying(self) -> Self {
         Self { lies: true, ..self }
     }
 
-    /// The newest entry that is durable.
+    /// Returns the index of the newest durable entry.
     #[cfg(test)]
     pub(super) fn synced(&self) -> Option<u64> {
         self.log.lock().synced.0
     }
 
-    /// Whether a power failure would lose an entry now.
+    /// Returns whether a power failure would lose an entry now.
     #[cfg(test)]
     pub(super) fn is_syncing(&self) -> bool {
         let log = self.log.lock();
         log.last() > log.synced.0
     }
 
-    /// Drops what is not synced. Its controller must have been stopped.
+    /// Simulates a power failure by dropping all unsynced data. The disk's controller must already be stopped.
     pub fn lose_power(&self) {
         let mut log = self.log.lock();
         let (last, committed) = log.synced;
@@ -86,7 +87,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Adds entries, and returns their sync.
+    /// Appends entries, and returns a future that syncs them.
     fn write(&self, entries: Vec<Entry>) -> impl Future<Output = ()> + Send + use<> {
         let mut log = self.log.lock();
         for entry in entries {
@@ -105,7 +106,7 @@ impl MemoryDisk {
         }
     }
 
-    /// The id kept here; `draw` makes it at the first start.
+    /// Returns the stored controller id. At the first start, `draw` generates it.
     pub(super) fn id(&self, draw: impl FnOnce() -> ControllerId) -> ControllerId {
         *self.log.lock().id.get_or_insert_with(draw)
     }

@@ -1,4 +1,4 @@
-//! What consensus tells Prometheus.
+//! Prometheus metrics for Raft.
 
 use std::fmt;
 
@@ -10,13 +10,13 @@ use prometheus_client::registry::Registry;
 
 use super::consensus::Consensus;
 
-/// Read at each scrape.
+/// A collector that reads the Raft gauges at each scrape.
 struct Gauges(Consensus);
 
 // === impl Consensus ===
 
 impl Consensus {
-    /// Adds what there is to know about consensus here. The names begin with `berth_raft_`.
+    /// Registers this controller's Raft metrics, with the prefix `berth_raft_`.
     pub fn register_metrics(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("berth_raft");
         if let Some(seconds) = self.sync_seconds() {

@@ -1,8 +1,8 @@
-//! openraft's way out: its messages to the other controllers.
+//! openraft's network layer: sends its messages to the other controllers.
 //!
-//! A message is MessagePack inside a call of the `Peers` service. Every message has a deadline. A controller that
-//! cannot be reached or refuses is left alone for a moment, longer each time, though never longer than the election
-//! timeout it would need to stand up against the leader.
+//! A message is MessagePack inside an RPC of the `Peers` service, and always has a deadline. If a controller is
+//! unreachable or rejects a call, retries back off, but never for so long that it would start an election against the
+//! leader.
 
 mod exchange;
 mod pending;
@@ -34,7 +34,7 @@ use super::{ControllerId, LogId, SnapshotMeta, TypeConfig, Vote};
 use exchange::Exchange;
 use pending::{Call, Entries, Pending};
 
-/// Makes connections.
+/// The factory from which openraft gets a `Connection` to each other controller.
 pub(super) struct Network {
     id: ControllerId,
     peers: Peers,
@@ -47,21 +47,23 @@ pub(super) struct Network {
 pub(super) struct Connection {
     id: ControllerId,
     target: ControllerId,
-    /// Where the log has it.
+    /// The target's address in the Raft membership.
     known: String,
     peers: Peers,
     entropy: Entropy,
     commits: Commits,
     exchange: Exchange,
-    /// The commit index of the last message.
+    /// The commit index that the last message sent to the target.
     announced: Option<LogId>,
-    /// Whether the last message had entries, and was accepted. Never so on the connection of a read's confirmation.
+    /// Whether the last message carried entries and was accepted. Never true on a connection that only confirms
+    /// leadership for reads.
     has_replicated: bool,
-    /// Behind a lock only because openraft shares connections between threads; nobody ever waits for it.
+    /// A timed-out AppendEntries call that is still in flight. The lock exists only because openraft shares connections
+    /// between threads, and is never contended.
     pending: Mutex<Option<Pending>>,
 }
 
-/// A part of a snapshot as it travels. openraft's own request would travel as a list of numbers.
+/// The wire format of a snapshot chunk. openraft's own request type would encode the bytes as a list of numbers.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotChunk {
     vote: Vote,
@@ -71,12 +73,12 @@ pub(super) struct SnapshotChunk {
     done: bool,
 }
 
-/// What comes back: openraft's answer or openraft's refusal.
+/// The result that the remote openraft node returns for a message.
 type Answer<T, E> = Result<T, RaftError<ControllerId, E>>;
 
 type Failure<E> = RPCError<ControllerId, BasicNode, RaftError<ControllerId, E>>;
 
-/// The first and the longest pause after a failure.
+/// The initial and the maximum retry delay after a failure.
 const BACKOFF_BASE: Duration = Duration::from_millis(50);
 const BACKOFF_CAP: Duration = Duration::from_millis(400);
 
@@ -121,12 +123,12 @@ impl RaftNetwork<TypeConfig> for Connection {
             && is_notice
             && self.commits.is_notice_redundant(request.prev_log_id, self.announced).await
         {
-            // The follower has just acknowledged this very log.
+            // Report success without sending, because the follower has just acknowledged exactly this log.
             return Ok(AppendEntriesResponse::Success);
         }
         let permit = self.commits.permit(&request.vote, request.leader_commit);
         if tokio::time::timeout_at(began + timeout, permit).await.is_err() {
-            // This controller's disk is late, not the follower.
+            // The delay is on this controller's disk, so the follower is not marked as unreachable.
             let action = RPCTypes::AppendEntries;
             return Err(RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout }));
         }
@@ -197,7 +199,8 @@ impl Connection {
         request_for(self.target, RaftMessage { payload: encode(payload) })
     }
 
-    /// What the other side said; or how the call failed, in the terms that tell openraft what to do next.
+    /// Decodes a peer's response, or maps the failure to the error that tells openraft how to retry. Also records
+    /// whether the peer is reachable.
     fn read<T: DeserializeOwned, E: DeserializeOwned + std::error::Error>(
         &self,
         action: RPCTypes,
@@ -224,22 +227,24 @@ impl Connection {
     }
 }
 
-/// openraft would drop a call when its time is over; ending it a little earlier leaves it with us.
+/// Returns a timeout slightly shorter than openraft's `limit`, so that this module handles the timeout before openraft
+/// drops the call.
 fn patience(limit: Duration) -> Duration {
     limit.mul_f64(0.95)
 }
 
-/// The only failure after which openraft pauses: after any other it asks again at once, and who refuses does so quickly.
+/// Wraps an error as `Unreachable`, the only failure after which openraft backs off. After any other it retries
+/// immediately, which would spin on a peer that rejects calls quickly.
 fn unreachable<E: std::error::Error>(error: &(impl std::error::Error + 'static)) -> Failure<E> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-/// openraft's messages as bytes.
+/// Encodes an openraft message as MessagePack.
 pub(super) fn encode(payload: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(payload).expect("a message always encodes into memory")
 }
 
-/// What [`encode`] wrote.
+/// Decodes a message that [`encode`] produced.
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Malformed> {
     messagepack::from_slice(payload)
 }

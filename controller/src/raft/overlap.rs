@@ -1,12 +1,12 @@
-//! The log as openraft sees it: a leader syncs its entries while it replicates them (Raft thesis 10.2.1, ADR 57).
+//! Wraps the log so that a leader syncs its entries in parallel with replicating them (Raft thesis 10.2.1, ADR 57).
 //!
-//! openraft replicates an entry only after its own append is reported as flushed. So a leader's append is reported at once, and
-//! three rules keep that safe:
+//! openraft replicates an entry only after its own append is reported as flushed. So a leader's append is reported
+//! immediately, and three rules keep that safe:
 //!
-//! 1. **A commit waits for the leader's sync.** openraft's main loop is held in `save_committed`, before it applies anything or
-//!    takes another message. Followers are told only of what has passed that point ([`Commits`]).
-//! 2. **A leader never resumes its term after a restart.** Its log may have lost entries that followers have, and it would give
-//!    their ids to other entries. Its own vote is stored and read as that of a candidate.
+//! 1. **A commit waits for the leader's sync.** openraft's main loop blocks in `save_committed`, before it applies
+//!    anything or handles another message. Followers learn only of commits that have passed that point ([`Commits`]).
+//! 2. **A leader never resumes its term after a restart.** Its log may have lost entries that followers have, and it
+//!    would reuse their ids for other entries. Its own vote is stored and read as that of a candidate.
 //! 3. **Every other write waits** for the leader's earlier appends, and for its own sync.
 
 use std::collections::VecDeque;
@@ -28,22 +28,24 @@ pub(super) trait Log: RaftLogStorage<TypeConfig> {
     fn start_append(&mut self, entries: Vec<Entry>) -> Syncing;
 }
 
-/// Completes when an append is on the device.
+/// Completes when an append is durable.
 pub(super) type Syncing = oneshot::Receiver<io::Result<()>>;
 
-/// See the module.
+/// A log wrapper that reports a leader's appends as flushed before they are synced, and delays commits until they are.
 pub(super) struct Overlapped<L> {
     id: ControllerId,
     log: L,
     commits: Commits,
     /// Whether the newest vote makes this controller the leader. openraft saves a vote before it appends under it.
     leads: bool,
-    /// Appends that were reported early, each with its first index. The entries in flight bound them.
+    /// The pending syncs of appends that were reported early, each with its first index. The limit on entries in flight
+    /// bounds their number.
     unsynced: VecDeque<(u64, Syncing)>,
 }
 
-/// Sets when a controller that led before its restart stands for election. A single voter does so at once. Any other does not until the
-/// caller enables elections again, which the result asks for: a candidate's short timeout would depose a new leader that has not reached it yet.
+/// Controls when a controller that was the leader before its restart starts an election. A single voter does so
+/// immediately. Otherwise elections are disabled, and the result `true` tells the caller to enable them later: a
+/// candidate's short timeout would depose a new leader that has not contacted it yet.
 pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool {
     let voters = raft.with_raft_state(move |state| {
         let has_led = state.vote_ref().leader_id.node_id == id;
@@ -65,7 +67,7 @@ impl<L: Log> Overlapped<L> {
         Self { id, log, commits, leads: false, unsynced: VecDeque::new() }
     }
 
-    /// Returns when the entries up to `index` are on the device.
+    /// Waits until the entries up to `index` are durable.
     async fn sync_to(&mut self, index: u64) -> Result<(), StorageError> {
         while let Some((_first, syncing)) = self.unsynced.pop_front_if(|(first, _)| *first <= index) {
             let synced = syncing.await.unwrap_or_else(|stopped| Err(io::Error::other(stopped)));
@@ -74,7 +76,7 @@ impl<L: Log> Overlapped<L> {
         Ok(())
     }
 
-    /// The vote as it outlives a restart.
+    /// Returns the form of `vote` that survives a restart: this controller's own leader vote becomes a candidate's.
     fn durable(&self, vote: Vote) -> Vote {
         Vote { committed: vote.committed && vote.leader_id.node_id != self.id, ..vote }
     }
@@ -107,7 +109,7 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
         self.log.save_vote(&vote).await
     }
 
-    /// An earlier release stored a leader's vote as it is.
+    /// Reads the stored vote, and downgrades this controller's own leader vote, which older releases stored unchanged.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         Ok(self.log.read_vote().await?.map(|vote| self.durable(vote)))
     }
@@ -177,7 +179,7 @@ mod tests {
         [Entry { log_id: log_id(index), payload: EntryPayload::Blank }]
     }
 
-    /// The log of controller 1 while `leader` leads.
+    /// Returns the log of controller 1, with a stored vote for `leader`.
     async fn led_by(leader: u64) -> (Overlapped<MemoryDisk>, MemoryDisk, Commits) {
         let (disk, commits) = (MemoryDisk::slow(|| Duration::from_millis(10)), Commits::default());
         let mut log = Overlapped::new(1.into(), disk.clone(), commits.clone());

@@ -1,4 +1,4 @@
-//! One channel for each controller there is to talk to, and when it was last heard of.
+//! gRPC clients for the other controllers, and tracking of their addresses and reachability.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,57 +23,59 @@ use crate::limits::{PEER_ADDRESSES, PEER_MESSAGE_BYTES};
 /// A client of another controller.
 pub(crate) type PeerClient = PeersClient<InterceptedService<Channel, Signer>>;
 
-/// The other controllers. Cheap to clone.
+/// The connections to the other controllers, and their reachability. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Peers {
     connector: Connector,
     signer: Signer,
-    /// How long a controller may be silent before it does not count as reachable.
+    /// How long a controller may go without responding before it counts as unreachable.
     silence_max: Duration,
     state: Arc<Mutex<State>>,
-    /// Raft's runtime, which runs the shared connections whoever opens them.
+    /// Raft's Tokio runtime. It drives the shared connections, whichever runtime opens them.
     runtime: Handle,
 }
 
 #[derive(Default)]
 struct State {
     clients: BTreeMap<String, PeerClient>,
-    /// Where controllers said that they are, until they do not answer there.
+    /// The address that each controller announced, and when. An entry is removed once calls to that address fail.
     places: BTreeMap<ControllerId, (String, Instant)>,
     contacts: BTreeMap<ControllerId, Contact>,
 }
 
-/// What came of the calls to a controller.
+/// The outcome of recent calls to one controller.
 #[derive(Default)]
 struct Contact {
     heard: Option<Instant>,
-    /// Since when every call has failed.
+    /// The time of the first failed call since the last successful one.
     failing: Option<Instant>,
-    /// Its silence was told; that it answers again will be.
+    /// Whether the controller was logged as unreachable, so that its recovery is logged too.
     is_told: bool,
 }
 
-/// Says whom a message is for. An address may come to belong to another controller; without this the leader would
-/// count that one's answers as the former one's.
+/// The metadata key for the id of the controller that a message is intended for. Another controller may take over an
+/// address, and the leader must not count its responses as those of the previous one.
 pub(super) const FOR: &str = "berth-controller";
 
-/// Set on a refusal by who knows that the command of a proposal is in nobody's log and will not be.
+/// The metadata key that marks a rejected proposal whose command is certainly not in any log, and never will be.
 pub(super) const NOT_PROPOSED: &str = "berth-not-proposed";
 
 // === impl Consensus ===
 
 impl Consensus {
-    /// A client of the controller at this address, for what is not consensus.
+    /// Returns the shared client of the controller at `address`, for calls other than Raft's.
     pub(crate) fn peer_at(&self, address: &str) -> PeerClient {
         self.peers().client(address)
     }
 
-    /// The same over a connection of its own: what stalls on it does not stall consensus.
+    /// Returns a client of the controller at `address` on a separate connection, so that a stall on it does not stall
+    /// Raft.
     pub(crate) fn peer_apart(&self, address: &str) -> PeerClient {
         self.peers().connect(address)
     }
 
-    /// A new connection with this controller's credentials, for another service of the controller at this address.
+    /// Opens a new connection with this controller's credentials, for another gRPC service of the controller at
+    /// `address`.
     pub(crate) fn channel_apart(&self, address: &str) -> InterceptedService<Channel, Signer> {
         InterceptedService::new(self.peers().connector.channel(address), self.peers().signer.clone())
     }
@@ -86,19 +88,19 @@ impl Peers {
         Self { connector, signer, silence_max, state: Arc::default(), runtime: Handle::current() }
     }
 
-    /// The same controllers over new connections, whose tokens are signed at the time of `clock`.
+    /// Returns a copy with its own connections, whose tokens are timestamped by `clock`.
     pub(super) fn with_clock(&self, clock: Clock) -> Self {
         let state = State { places: self.state.lock().places.clone(), ..State::default() };
         let signer = self.signer.clone().with_clock(clock);
         Self { signer, state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
-    /// Signs the calls of all clients.
+    /// Returns the signer that all peer clients share.
     pub(super) fn signer(&self) -> &Signer {
         &self.signer
     }
 
-    /// A client of the controller at `address`.
+    /// Returns the cached client of the controller at `address`, creating it if needed.
     pub(super) fn client(&self, address: &str) -> PeerClient {
         let mut state = self.state.lock();
         if let Some(client) = state.clients.get(address) {
@@ -119,18 +121,18 @@ impl Peers {
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
     }
 
-    /// Where a controller is: where it said itself, otherwise where the log has it.
+    /// Returns the address that controller `id` announced, or else `known`, its address in the Raft membership.
     pub(super) fn place(&self, id: ControllerId, known: &str) -> String {
         let state = self.state.lock();
         state.places.get(&id).map_or(known, |(place, _told)| place).to_owned()
     }
 
-    /// A controller is at this address.
+    /// Records that controller `id` is at `address`.
     pub(super) fn found(&self, id: ControllerId, address: &str) {
         self.state.lock().places.insert(id, (address.to_owned(), Instant::now()));
     }
 
-    /// This controller answered just now.
+    /// Records that controller `id` has just responded.
     pub(super) fn heard(&self, id: ControllerId) {
         let contact = Contact { heard: Some(Instant::now()), ..Contact::default() };
         let before = self.state.lock().contacts.insert(id, contact);
@@ -139,10 +141,11 @@ impl Peers {
         }
     }
 
-    /// This controller was called and did not answer. That is told once, when it has lasted: calls go on all the while.
+    /// Records a failed call to controller `id`. Calls are retried constantly, so a warning is logged only once, when
+    /// the failures have lasted for `silence_max`.
     pub(super) fn not_heard(&self, id: ControllerId, error: &dyn Display) {
         let mut state = self.state.lock();
-        // The call that failed may be one to where it was before.
+        // A recently announced address stays, because the failed call may have gone to the previous one.
         if state.places.get(&id).is_some_and(|(_place, told)| told.elapsed() > self.silence_max) {
             state.places.remove(&id);
         }
@@ -154,14 +157,14 @@ impl Peers {
         }
     }
 
-    /// Whether this controller answered lately.
+    /// Returns whether controller `id` has responded within `silence_max`.
     pub(super) fn is_heard(&self, id: ControllerId) -> bool {
         let heard = self.state.lock().contacts.get(&id).and_then(|contact| contact.heard);
         heard.is_some_and(|heard| heard.elapsed() <= self.silence_max)
     }
 }
 
-/// A request for one controller and nobody else.
+/// Builds a request that only controller `id` accepts.
 pub(super) fn request_for<T>(id: ControllerId, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let id = id.to_string().parse().expect("hexadecimal digits are ASCII");
@@ -169,13 +172,14 @@ pub(super) fn request_for<T>(id: ControllerId, message: T) -> Request<T> {
     request
 }
 
-/// Whether the refused or failed call certainly left nothing behind: nothing was sent, or the other side says so.
+/// Returns whether a failed call certainly had no effect: it was never sent, or the peer rejected it without proposing
+/// it.
 pub(super) fn is_certainly_undone(status: &Status) -> bool {
     let refused = status.metadata().contains_key(NOT_PROPOSED) || status.code() == Code::Unauthenticated;
     refused || is_unconnected(status)
 }
 
-/// Whether there was not even a connection.
+/// Returns whether the call failed because no connection could be established.
 fn is_unconnected(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

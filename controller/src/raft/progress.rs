@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Consensus;
 use crate::budget::Space;
 
-/// How often a probe that has not completed checks for a full disk.
+/// The interval at which a pending watchdog probe checks for a full disk.
 const DISK_POLL: Duration = Duration::from_secs(1);
 
 // === impl Consensus ===

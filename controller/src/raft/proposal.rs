@@ -1,4 +1,4 @@
-//! What a log entry holds, and what comes of it.
+//! The payload of a Raft log entry, and the replies from applying it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,56 +8,55 @@ use berth_model::command::Reply;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The commands of one entry, each an encoded envelope. Encoded once by whoever proposes it and decoded once on each
-/// controller when it is applied; in between nobody looks inside.
+/// The commands of one log entry, each an encoded envelope. The proposer encodes them once, and each controller decodes
+/// them once to apply them. In between they are opaque bytes.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     envelopes: Arc<[Bytes]>,
     #[serde(skip)]
     accepted: Accepted,
-    /// Whether a follower waits for one of its commands. Only the leader knows.
+    /// Whether a follower waits for one of the commands. It is set only on the leader.
     #[serde(skip)]
     is_forwarded: bool,
 }
 
-/// Whether the leader's log took a proposal. It travels with the proposal in memory and is left behind on disk and on
-/// the wire: it answers the proposer's question whether a refused proposal may be made again.
+/// A shared flag that is set when the leader appends a proposal to its log. It exists only in memory, not on disk or on
+/// the wire. The proposer uses it to decide whether a failed proposal is safe to retry.
 #[derive(Clone, Default)]
 pub(crate) struct Accepted(Arc<AtomicBool>);
 
-/// What became of the commands of one entry, in their order. Empty for an entry without commands.
+/// The results of the commands of one log entry, in order. Empty for an entry without commands.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Replies(pub(crate) Vec<Reply>);
 
 // === impl Proposal ===
 
 impl Proposal {
-    /// A proposal of these envelopes.
     pub(crate) fn new(envelopes: impl Into<Arc<[Bytes]>>) -> Self {
         Self { envelopes: envelopes.into(), accepted: Accepted::default(), is_forwarded: false }
     }
 
-    /// The same, with a command that a follower waits for.
+    /// Marks the proposal as containing a command that a follower waits for.
     pub(crate) fn forwarded(self) -> Self {
         Self { is_forwarded: true, ..self }
     }
 
-    /// Whether a follower waits for one of its commands.
+    /// Returns whether a follower waits for one of the proposal's commands.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.is_forwarded
     }
 
-    /// The encoded envelopes.
+    /// Returns the encoded command envelopes.
     pub(crate) fn envelopes(&self) -> &[Bytes] {
         &self.envelopes
     }
 
-    /// Tells later whether the log took this proposal.
+    /// Returns the flag that shows whether this proposal has been appended to the log.
     pub(crate) fn accepted(&self) -> Accepted {
         self.accepted.clone()
     }
 
-    /// The log has it: from here on, only what is applied tells what became of it.
+    /// Marks the proposal as appended to the log. From then on, only applying the log reveals its outcome.
     pub(crate) fn accept(&self) {
         self.accepted.0.store(true, Ordering::SeqCst);
     }
@@ -73,7 +72,7 @@ impl fmt::Debug for Proposal {
 // === impl Accepted ===
 
 impl Accepted {
-    /// Whether some log may hold it by now.
+    /// Returns whether the proposal may already be in a controller's log.
     pub(crate) fn get(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }

@@ -1,10 +1,11 @@
-//! The index that a linearizable read has to wait for: one round for all that wait.
+//! The read index that a linearizable read must wait for. Concurrent reads share one round.
 //!
-//! A read that begins now must see every write that was acknowledged before. The leader knows the newest of them,
-//! if it still leads, which it finds out by asking a majority; any other controller asks the leader. While one round
-//! is on its way, reads gather for the next: a round only serves those who came before it began.
+//! A read must see every write that was acknowledged before it began. The leader knows the newest such write, and
+//! confirms with a quorum that it is still the leader. A follower queries the leader. Reads that arrive during a round
+//! wait for the next one, because a round only serves reads that began before it.
 //!
-//! A change needs no majority to decide by: if the leader was replaced, what it tells leads to no entry of its term.
+//! The index for validating a write needs no quorum: if the leader was replaced, no entry of its term can result from
+//! it.
 
 use std::time::Duration;
 
@@ -20,51 +21,49 @@ use super::leadership::Leadership;
 use super::peers::{Peers, request_for};
 use crate::limits::READS_IN_FLIGHT;
 
-/// Where reads wait. Clones wait in the same place.
+/// The queue of reads that wait for a read index. Clones share the queue.
 #[derive(Clone)]
 pub(super) struct ReadIndex(mpsc::Sender<Waiter>);
 
-/// Why a round failed. A read may wait for the next.
+/// The reason why a read index round failed. A read may wait for the next round.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RoundError {
-    /// Nobody leads that this controller knows of.
     #[error("there is no leader")]
     NoLeader,
-    /// The leader could not be asked, or could not find out whether it still leads.
+    /// The leader was unreachable, or could not confirm its leadership with a quorum.
     #[error("the leader cannot confirm the read: {0}")]
     Unconfirmed(String),
-    /// This controller is stopping.
     #[error("this controller is stopping")]
     Stopping,
-    /// Too many reads are waiting.
     #[error("too many reads are waiting")]
     Overloaded,
 }
 
-/// What a round finds.
+/// The result of a read index round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Index {
     pub(super) revision: Revision,
-    /// The only term in which a change may be written that is decided by it; none when a majority was asked.
+    /// The only term in which a write that is validated at this revision may be committed. `None` if a quorum confirmed
+    /// the index.
     pub(super) term: Option<u64>,
 }
 
 pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 
-/// What a round is made with.
+/// The task that performs read index rounds.
 #[derive(Clone)]
 pub(super) struct Rounds {
-    /// Whether they serve changes rather than reads.
+    /// Whether the rounds serve the validation of writes instead of reads.
     pub(super) is_for_changes: bool,
     pub(super) lead: Lead,
     pub(super) raft: Raft<TypeConfig>,
     pub(super) peers: Peers,
     pub(super) leadership: watch::Receiver<Leadership>,
-    /// How long the leader may take to answer.
+    /// The timeout of a call to the leader.
     pub(super) timeout: Duration,
 }
 
-/// The place to wait, and what its task works on.
+/// Creates the queue of waiting reads, and the receiver for the task that serves them.
 pub(super) fn channel() -> (ReadIndex, mpsc::Receiver<Waiter>) {
     let (waiters, receiver) = mpsc::channel(READS_IN_FLIGHT);
     (ReadIndex(waiters), receiver)
@@ -73,7 +72,7 @@ pub(super) fn channel() -> (ReadIndex, mpsc::Receiver<Waiter>) {
 // === impl ReadIndex ===
 
 impl ReadIndex {
-    /// The index to wait for, from a round that begins after this was called.
+    /// Returns the index to wait for, from a round that starts after this call.
     pub(super) async fn get(&self) -> Result<Index, RoundError> {
         let (waiter, answered) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
@@ -87,13 +86,13 @@ impl ReadIndex {
 // === impl Rounds ===
 
 impl Rounds {
-    /// Makes rounds while anybody waits, until the last [`ReadIndex`] is gone.
+    /// Performs rounds for the waiting requests, until the last [`ReadIndex`] is dropped.
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
         let mut waiting = Vec::new();
         while waiters.recv_many(&mut waiting, READS_IN_FLIGHT).await > 0 {
             let index = self.round().await;
             for waiter in waiting.drain(..) {
-                // Who does not wait any more needs no answer.
+                // The caller may have stopped waiting.
                 drop(waiter.send(index.clone()));
             }
         }
@@ -114,13 +113,13 @@ impl Rounds {
         Ok(Index { revision: index, term: Some(term).filter(|term| *term != 0) })
     }
 
-    /// What this controller knows as the leader of its term.
+    /// Returns this leader's committed revision and term, without contacting a quorum.
     fn own(&self) -> Result<Index, RoundError> {
         let (revision, term) = self.lead.committed().ok_or(RoundError::NoLeader)?;
         Ok(Index { revision, term: Some(term) })
     }
 
-    /// Asks a majority whether this controller still leads.
+    /// Confirms with a quorum that this controller is still the leader, and returns the read index.
     async fn confirm(&self) -> Result<Index, RoundError> {
         match self.raft.get_read_log_id().await {
             Ok((read, _applied)) => Ok(Index { revision: read.map_or(0, |read| read.index), term: None }),

@@ -1,9 +1,10 @@
-//! A cluster begins again with what is left of it: the data of one controller whose others are gone for good, or a backup.
+//! Recovers a cluster after a permanent loss of quorum, from the data of one surviving controller or from a backup.
 //!
-//! Either way it is a state, and a data directory that has nothing but a snapshot of it, in which this controller is the only
-//! one. It has a new id, so that nobody takes it for who it was; its revision is later than any that somebody may have seen.
+//! Either source yields a state. Recovery builds a data directory that contains only a snapshot of that state, with
+//! this controller as the only member. The controller gets a new id, so that it is not mistaken for its former self,
+//! and the revision is higher than any that a client or an agent may have seen.
 //!
-//! The new directory is complete before the old one is touched, and the exchange goes on after a crash.
+//! The new directory is complete before the old one is touched, and the swap resumes after a crash.
 
 use std::fs;
 use std::io;
@@ -29,56 +30,49 @@ use super::start_error::StartError;
 use super::state_machine::StateMachine;
 use super::{LogId, SnapshotMeta, StoredMembership, greeting, identity, log_store};
 
-/// What a cluster begins again with.
+/// The source that a cluster is recovered from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Salvage {
-    /// With the data of this controller.
+    /// This controller's own data.
     Survivor,
-    /// With a backup, on a controller without data.
+    /// A backup file, restored on a controller that has no data.
     Backup(PathBuf),
-    /// With the data of this controller, or with a backup where there is none.
+    /// This controller's own data if it has any, and otherwise the backup file.
     Either(PathBuf),
 }
 
-/// The cluster cannot begin again.
+/// The reason why the cluster cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
-    /// It need not.
+    /// Recovery is unnecessary, because the cluster has a leader.
     #[error("the cluster has a leader, {leader}: start this controller without --recover to rejoin it")]
     Needless {
-        /// Its address.
+        /// The leader's address.
         leader: String,
     },
-    /// There is nothing to begin with.
     #[error("there is no data in {} to recover; use `--restore FILE` to restore a backup", path.display())]
     Nothing {
-        /// Where it should be.
+        /// The data directory.
         path: PathBuf,
     },
-    /// The file cannot be read.
     #[error("cannot read the backup {}", path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// The file is none.
+    /// The file is not a valid backup.
     #[error("cannot use the backup {}", path.display())]
     Backup {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: backup::Error,
     },
-    /// The new data cannot be put in its place.
+    /// The recovered data cannot be written, or swapped in for the old data.
     #[error("cannot replace the data in {}", path.display())]
     Exchange {
-        /// Where.
+        /// The data directory.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
@@ -87,7 +81,7 @@ pub enum SalvageError {
 // === impl Salvage ===
 
 impl Salvage {
-    /// By which an operator asks for it.
+    /// Returns the command-line flag that requests this kind of recovery.
     fn flag(&self) -> &'static str {
         match self {
             Self::Survivor => "--recover",
@@ -96,20 +90,24 @@ impl Salvage {
     }
 }
 
-/// More than any cluster commits, and small enough for revisions to stay exact as JSON numbers.
+/// The factor from Unix milliseconds to the revision after a recovery. It exceeds any cluster's commit rate, and is
+/// small enough for revisions to stay exact as JSON numbers.
 const REVISIONS_PER_MS: u64 = 1_000;
 
-/// How far revisions jump if the clock is wrong: further than a cluster gets between its last backup and its end.
+/// How far a recovery advances the revision if the clock is wrong. It exceeds what a cluster commits between its last
+/// backup and its loss.
 const REVISIONS_SKIPPED: u64 = 10_000_000_000;
 
-/// The new directory while it is made, and once it is complete.
+/// The names of the new data directory while it is being built, and once it is complete.
 const DRAFT: &str = "recovery.tmp";
 const COMPLETE: &str = "recovery";
 
-/// Says what was done, so that a flag that stays does not do it again. A start without the flag takes it away.
+/// The marker file that records a completed recovery, so that a flag left in place does not repeat it. A start without
+/// the flag deletes the marker.
 pub(super) const DONE: &str = "recovered";
 
-/// Begins again, unless that was done or need not be.
+/// Recovers the cluster from `source`. Does nothing if that recovery already ran, or if a backup is given to a
+/// controller that has data.
 pub(super) async fn run(
     dir: &Path,
     source: &Salvage,
@@ -122,7 +120,7 @@ pub(super) async fn run(
         source => source,
     };
     let done = fs::read_to_string(dir.join(DONE)).unwrap_or_default();
-    // The first notes did not say by which flag.
+    // Markers written by older releases start with `revision` and do not name the flag.
     if done.starts_with(source.flag()) || done.starts_with("revision") {
         info!(
             flag = source.flag(),
@@ -147,7 +145,7 @@ pub(super) async fn run(
     finish(dir)
 }
 
-/// Nobody asks for it any more: the next time it is done again.
+/// Deletes the recovery marker at a start without a recovery flag, so that the next use of a flag recovers again.
 pub(super) fn forget(dir: &Path) {
     let forgotten = fs::remove_file(dir.join(DONE));
     if let Err(error) =
@@ -157,7 +155,8 @@ pub(super) fn forget(dir: &Path) {
     }
 }
 
-/// Puts a complete new directory in the place of the old one; goes on if that was begun.
+/// Swaps a completely built recovery directory in for the old data, if there is one. It resumes a swap that a crash
+/// interrupted.
 pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
     let new = dir.join(COMPLETE);
     if !new.exists() {
@@ -167,7 +166,7 @@ pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
         let aside = dir.join(ASIDE);
         for name in KEPT.into_iter().chain([DONE]) {
             if new.join(name).exists() {
-                // The old one, unless it went before a crash.
+                // Quarantine the old file, unless it was already moved before a crash.
                 move_if_there(&dir.join(name), &aside.join(name))?;
                 fs::rename(new.join(name), dir.join(name))?;
             }
@@ -179,7 +178,8 @@ pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
     exchange().map_err(|source| SalvageError::Exchange { path: dir.to_owned(), source }.into())
 }
 
-/// A second cluster beside a living one would be worse than none.
+/// Returns an error if the cluster still has a leader, because recovery would create a second cluster next to the live
+/// one.
 async fn check_that_nobody_leads(before: &Standing, setup: &Setup, peers: &Peers) -> Result<(), StartError> {
     let everybody = before.controllers.iter().map(|place| place.address.clone());
     let others = everybody.chain(setup.origin.seeds.iter().cloned()).filter(|other| *other != setup.address);
@@ -191,7 +191,7 @@ async fn check_that_nobody_leads(before: &Standing, setup: &Setup, peers: &Peers
     }
 }
 
-/// The newest snapshot here, and every entry after it that can be read.
+/// Rebuilds the state from the newest local snapshot and all readable log entries after it.
 async fn what_is_left(dir: &Path, setup: &Setup) -> Result<Installation, StartError> {
     let (snapshots, newest) = SnapshotStore::open(dir)?;
     let snapshot = newest.as_ref().and_then(|(meta, _state)| meta.last_log_id).map(|last| last.index);
@@ -217,7 +217,7 @@ async fn what_is_left(dir: &Path, setup: &Setup) -> Result<Installation, StartEr
     Ok(state)
 }
 
-/// The state in a backup, and the generation of its cluster.
+/// Reads a backup, and returns its state and its cluster's generation.
 fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(Installation, u64), StartError> {
     let unreadable = |source| SalvageError::Unreadable { path: file.to_owned(), source };
     let input = io::BufReader::new(fs::File::open(file).map_err(unreadable)?);
@@ -241,7 +241,7 @@ fn check(dir: &Path, state: &Installation, expected: &str) -> Result<(), StartEr
     Err(StartError::Foreign { path: dir.to_owned(), found, expected: expected.to_owned() })
 }
 
-/// Makes the new directory beside the old one.
+/// Builds the recovered data directory, without touching the old data.
 async fn make(
     dir: &Path,
     mut state: Installation,
@@ -260,7 +260,7 @@ async fn make(
     let now = Timestamp::from_unix_ms(setup.clock.unix_ms());
     let revision = next_revision(&state, now);
     state.go_on_at(revision, now.max(state.newest()));
-    // Of the term before the first, so that the log after it begins as any other.
+    // The snapshot has term 0, so that the log after it starts like that of a new cluster.
     let last = Some(LogId::new(CommittedLeaderId::new(0, id), revision));
     let places = std::collections::BTreeMap::from([(id, BasicNode::new(&setup.address))]);
     let membership = Membership::new(vec![[id].into()], places);
@@ -280,7 +280,7 @@ async fn make(
     standing
         .write(&draft)
         .and_then(|()| fs::write(draft.join(DONE), note))
-        // Says nothing, in the place of one that speaks of the former log.
+        // An empty watermark file replaces the one that describes the old log.
         .and_then(|()| fs::write(draft.join(log_store::SYNCED), []))
         .and_then(|()| sync_dir(&draft))
         .and_then(|()| fs::rename(&draft, dir.join(COMPLETE)))
@@ -288,7 +288,8 @@ async fn make(
         .map_err(failed)
 }
 
-/// A revision that no agent has seen. It follows the clock, because a backup knows nothing of earlier restores from it.
+/// Returns a revision that no agent has seen. It is derived from the clock, because a backup does not record earlier
+/// restores from it.
 fn next_revision(state: &Installation, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
     let skipped = state.revision() + REVISIONS_SKIPPED;

@@ -1,7 +1,7 @@
-//! What other controllers call here.
+//! The `Peers` gRPC service, which other controllers call.
 //!
-//! Only the controllers' own key opens this door. A message says which controller it is for, and another one refuses
-//! it: after an address changed hands, nobody answers for somebody else.
+//! Only the controllers' peer key is accepted. A message names the controller that it is intended for, and any other
+//! controller rejects it. So a controller that takes over an address never responds on behalf of the previous one.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ use crate::samples::News;
 
 mod authentication;
 
-/// The `Peers` service.
+/// The implementation of the `Peers` gRPC service, which other controllers call.
 pub struct PeerService {
     consensus: Consensus,
     sessions: Arc<dyn Sessions>,
@@ -60,12 +60,12 @@ pub struct PeerService {
 // === impl PeerService ===
 
 impl PeerService {
-    /// The service, with its bounds, ready to be added to the routes.
+    /// Builds the gRPC server with its message size limits, ready to be added to the routes.
     pub fn server(consensus: Consensus, sessions: Arc<dyn Sessions>) -> PeersServer<Self> {
         Self::with_keyring(consensus, sessions, None)
     }
 
-    /// The same, accepting the peer keys of all generations in `keyring`.
+    /// Builds the gRPC server like `server`, and also accepts the peer keys of all generations in `keyring`.
     pub fn with_keyring(
         consensus: Consensus,
         sessions: Arc<dyn Sessions>,
@@ -76,7 +76,7 @@ impl PeerService {
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
     }
 
-    /// The message of a request from a controller to this one.
+    /// Authenticates a peer's request, checks that it is intended for this controller, and returns its message.
     fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
         self.open_at(request, &[self.consensus.clock()])
     }
@@ -94,7 +94,8 @@ impl PeerService {
         Ok(request.into_inner())
     }
 
-    /// The same, on a leader with a quorum. A follower that is cut off together with its leader must drop its sessions too.
+    /// Checks a request like `open`, and also requires this controller to be a leader with a quorum. A follower that is
+    /// partitioned off together with its leader must drop its sessions too.
     fn open_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (message, leads) = (self.open(request)?, self.consensus.leadership().borrow().is_leader);
         leads
@@ -112,7 +113,7 @@ impl PeerService {
         self.sessions.audit().ok_or_else(|| Status::unimplemented("this controller has no audit trail"))
     }
 
-    /// Refuses what only the leader may do.
+    /// Returns an error unless this controller is the leader.
     fn lead(&self) -> Result<(), Status> {
         if self.consensus.leadership().borrow().is_led_by(self.consensus.id()) {
             Ok(())
@@ -140,7 +141,7 @@ impl Peers for PeerService {
             let raft = raft.clone();
             async move { Ok(answer(&raft.append_entries(payload(&message?)?).await).into_inner()) }
         });
-        // The server ends when its calls have.
+        // End the stream at shutdown, because the server waits for all open calls.
         let ending = self.consensus.ending().clone().cancelled_owned();
         Ok(Response::new(answers.take_until(ending).boxed()))
     }
@@ -156,7 +157,7 @@ impl Peers for PeerService {
         Ok(answer(&self.consensus.raft().install_snapshot(message).await))
     }
 
-    /// Only the leader takes proposals: passing them on again could go in circles.
+    /// Accepts proposals that a follower forwards. Only the leader does, because forwarding them again could loop.
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let ProposeRequest { envelope: envelopes, terms } = self.open(request)?;
         self.lead()?;
@@ -251,7 +252,7 @@ impl Peers for PeerService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        // What was passed on says whom it is for; that one must not pass it on again.
+        // A forwarded join request names its target controller, which must not forward it again.
         let is_passed_on = request.metadata().contains_key(FOR);
         let message = self.open(request)?;
         if message.controller_id == 0 || !message.address.contains(':') {
@@ -483,7 +484,7 @@ fn malformed(error: &Malformed) -> Status {
     Status::invalid_argument(format!("cannot decode the message: {error}"))
 }
 
-/// Tells the proposer that it may propose again.
+/// Marks an error status to tell the proposer that its commands are in no log and may be retried.
 fn not_proposed(mut status: Status) -> Status {
     status.metadata_mut().insert(NOT_PROPOSED, "1".parse().expect("a digit is ASCII"));
     status

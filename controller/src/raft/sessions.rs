@@ -1,4 +1,5 @@
-//! What controllers want of the sessions that others have.
+//! The interfaces through which the `Peers` service reaches this controller's agent sessions, proxy sessions and local
+//! stores.
 
 use std::pin::Pin;
 
@@ -25,26 +26,27 @@ pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>
 /// This controller's part of the audit trail.
 #[tonic::async_trait]
 pub trait AuditStore: Send + Sync {
-    /// Stores records.
+    /// Stores audit records on this controller's disk.
     async fn store_audit(&self, request: StoreLogsRequest) -> Result<(), Status>;
 
-    /// Reads records.
+    /// Reads audit records from this controller's disk.
     async fn read_audit(&self, request: ReadLogEventsRequest) -> Result<ReadLogEventsResponse, Status>;
 
-    /// A page of all records, for a controller that may lack them.
+    /// Returns a page of all local audit records, for a controller that may lack them.
     async fn copy_audit(&self, request: CopyLogsRequest) -> Result<CopyLogsResponse, Status>;
 }
 
-/// What other controllers want of the agents' sessions: on the leader who is alive, elsewhere a task's logs.
+/// The requests that other controllers make of this one outside Raft, such as liveness reports to the leader, or
+/// reading a task's logs through its agent's session.
 #[tonic::async_trait]
 pub trait Sessions: Send + Sync + 'static {
-    /// What tasks and hosts used, as agents said to a controller.
+    /// Receives the resource usage samples of tasks and hosts that agents sent to another controller.
     fn hear_samples(&self, _news: News) {}
 
-    /// Minutes of metrics to keep.
+    /// Stores per-minute metrics on this controller.
     fn store_metrics(&self, _request: berth_proto::peer::v1::StoreMetricsRequest) {}
 
-    /// Two hours of metrics, as far as they are here.
+    /// Returns the local metrics of a two-hour block, for a controller that may lack them.
     async fn copy_metrics(
         &self,
         _request: berth_proto::peer::v1::CopyMetricsRequest,
@@ -52,17 +54,18 @@ pub trait Sessions: Send + Sync + 'static {
         Err(Status::unavailable("this controller does not store metrics"))
     }
 
-    /// A controller tells which instances have a live session with it.
+    /// Receives the ids of the container instances that have a live session with `controller`.
     async fn report(
         &self,
         controller: ControllerId,
         container_instance_ids: Vec<String>,
     ) -> Result<(), Status>;
 
-    /// The same controller tells which proxies have a live session with it.
+    /// Receives the proxies that have a live session with the reporting controller.
     fn vouch_for_proxies(&self, _proxies: Vec<traffic::Beat>) {}
 
-    /// Statuses of proxies and increases of their counters. Returns the proxies whose next status has to be whole.
+    /// Receives proxy statuses and counter increments. Returns the proxies whose next status must be a full one instead
+    /// of a delta.
     async fn observe_proxies(
         &self,
         _statuses: Vec<ProxyStatus>,
@@ -71,26 +74,26 @@ pub trait Sessions: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whole reports of proxies, below feature level 17.
+    /// Receives full proxy reports, which are used below feature level 17.
     fn hear_proxies(&self, _reports: Vec<traffic::Report>) {}
 
-    /// The health of the targets of a group, or with an empty ARN of all groups.
+    /// Returns the target health of a target group, or of all groups if the ARN is empty.
     async fn describe_targets(&self, _arn: String) -> Vec<traffic::Report> {
         Vec::new()
     }
 
-    /// The same controller tells which proxies are there.
+    /// Receives the proxy heartbeats that another controller relays.
     fn hear_beats(&self, _beats: Vec<traffic::Beat>) {}
 
-    /// Log bytes of a task whose agent has its session here.
+    /// Streams the logs of a task whose agent is connected to this controller.
     async fn read_logs(&self, request: OpenLogs) -> Result<LogStream, Status>;
 
-    /// Whether the agent of an instance has its session here.
+    /// Returns whether the agent of a container instance is connected to this controller.
     fn has_session(&self, _container_instance_id: &str) -> bool {
         false
     }
 
-    /// Opens a conduit to an agent that has its session here.
+    /// Opens an exec stream to an agent that is connected to this controller.
     fn open_conduit(
         &self,
         _start: OpenConduitStart,
@@ -99,62 +102,62 @@ pub trait Sessions: Send + Sync + 'static {
         Err(Status::unavailable("no agents are connected to this controller"))
     }
 
-    /// Ends a conduit that goes through here; whether there was one.
+    /// Ends an exec stream that this controller relays. Returns whether the stream existed.
     fn end_conduit(&self, _request_id: &str) -> bool {
         false
     }
 
-    /// Whether a session of AWS's plugin goes on here.
+    /// Returns whether this controller serves the given session of the AWS Session Manager plugin.
     fn has_channel(&self, _session_id: &str) -> bool {
         false
     }
 
-    /// Gives it a new line of its client.
+    /// Attaches a client's new connection to an existing Session Manager session on this controller.
     async fn resume_channel(&self, _session_id: &str, _line: Line) -> Result<(), Status> {
         Err(Status::not_found("the session is not on this controller"))
     }
 
-    /// What a task uses whose agent has its session here.
+    /// Returns the resource usage of a task whose agent is connected to this controller.
     async fn read_usage(&self, _question: ReadUsage) -> Result<Usage, Status> {
         Err(Status::unavailable("no agent is connected to this controller"))
     }
 
-    /// What all tasks use; refused when this controller does not lead.
+    /// Returns the resource usage of all tasks. Returns an error unless this controller is the leader.
     fn list_task_samples(&self) -> Result<TaskSamples, Status> {
         Err(Status::unavailable("this controller receives no task usage"))
     }
 
-    /// What the reconcilers here last did; refused when this controller does not lead.
+    /// Returns the status of each reconciler's last run. Returns an error unless this controller is the leader.
     async fn list_reconcilers(&self) -> Result<Vec<Reconciler>, Status> {
         Err(Status::unavailable("no reconcilers run on this controller"))
     }
 
-    /// The audit trail on the disk here.
+    /// Returns this controller's local audit trail store, if it has one.
     fn audit(&self) -> Option<&dyn AuditStore> {
         None
     }
 
-    /// Keeps log events on the disk here.
+    /// Stores log events on this controller's disk.
     async fn store_logs(&self, _: StoreLogsRequest) -> Result<(), Status> {
         Err(Status::unavailable("this controller does not store logs"))
     }
 
-    /// Log events that are on the disk here.
+    /// Reads log events from this controller's disk.
     async fn read_log_events(&self, _: ReadLogEventsRequest) -> Result<ReadLogEventsResponse, Status> {
         Err(Status::unavailable("this controller does not store logs"))
     }
 
-    /// Log streams that are known here.
+    /// Lists the log streams that this controller stores.
     async fn list_log_streams(&self, _: ListLogStreamsRequest) -> Result<ListLogStreamsResponse, Status> {
         Err(Status::unavailable("this controller does not store logs"))
     }
 
-    /// How much of log groups is on the disk here.
+    /// Returns the size of log groups on this controller's disk.
     fn measure_log_groups(&self, _: &MeasureLogGroupsRequest) -> Result<MeasureLogGroupsResponse, Status> {
         Err(Status::unavailable("this controller does not store logs"))
     }
 
-    /// A part of all logs that are on the disk here.
+    /// Returns a page of all locally stored logs, for a controller that may lack them.
     async fn copy_logs(&self, _: CopyLogsRequest) -> Result<CopyLogsResponse, Status> {
         Err(Status::unavailable("this controller does not store logs"))
     }

@@ -1,11 +1,11 @@
-//! Snapshots: the whole state at some revision, so that the log before it can go.
+//! Snapshots of the whole state at one revision, which allow the log before it to be purged.
 //!
-//! They are files, not sled values: a value of that size would go through sled's log and its page cache and end up
-//! in a blob file that sled never syncs; a file is written once, synced, and put in place by an atomic rename. It
-//! is also what followers are sent, byte for byte.
+//! Snapshots are files, not sled values. A value of that size would pass through sled's log and page cache, and end up
+//! in a blob file that sled never syncs. A file is written once, synced, and renamed atomically. Followers receive the
+//! same bytes.
 //!
-//! One good snapshot is kept. A file that is torn or damaged is passed over at the start, in favour of an older good
-//! one if there is one; a name ending in `.tmp` never was a snapshot.
+//! One valid snapshot is retained. At startup, a torn or corrupt file is skipped in favour of an older valid one, if
+//! there is one. A file whose name ends in `.tmp` is never treated as a snapshot.
 
 mod directory;
 mod format;
@@ -24,40 +24,38 @@ use directory::Directory;
 pub use format::FormatError;
 pub(crate) use io::SnapshotIo;
 
-/// Where snapshots are kept. Clones are the same place.
+/// The storage for Raft snapshots, in files or in memory. Clones share the storage.
 #[derive(Clone)]
 pub(super) enum SnapshotStore {
     Files(Arc<Directory>),
     Memory(Arc<Mutex<Option<InMemory>>>),
 }
 
-/// A snapshot in memory: what it says of itself, and its bytes.
+/// An in-memory snapshot: its metadata and its encoded bytes.
 pub(super) type InMemory = (SnapshotMeta, Vec<u8>);
 
-/// Why a snapshot cannot be kept or read.
+/// The reason why a snapshot cannot be stored or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The system does not let us.
+    /// A file system operation failed.
     #[error("{doing} a snapshot")]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb for the error message.
         doing: &'static str,
-        /// What the system says.
         #[source]
         source: std::io::Error,
     },
-    /// The bytes are no snapshot.
+    /// The bytes are not in the snapshot format.
     #[error("the snapshot cannot be used")]
     Format(#[from] FormatError),
-    /// The state in it cannot be read.
     #[error("the state in the snapshot cannot be read")]
     State(#[from] berth_model::state::snapshot::DecodeError),
-    /// What came is not what was announced.
+    /// The received snapshot does not match the metadata that the leader sent.
     #[error("the snapshot is {found}, expected {expected}")]
     Other {
-        /// What came.
+        /// A description of the received snapshot.
         found: String,
-        /// What was announced.
+        /// A description of the announced snapshot.
         expected: String,
     },
 }
@@ -65,7 +63,7 @@ pub enum SnapshotError {
 // === impl SnapshotStore ===
 
 impl SnapshotStore {
-    /// Snapshots as files below `data_dir`, and the state of the newest good one.
+    /// Opens the snapshot files below `data_dir`, and also returns the state of the newest valid snapshot.
     pub(super) fn open(
         data_dir: &Path,
     ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
@@ -73,7 +71,7 @@ impl SnapshotStore {
         Ok((Self::Files(Arc::new(directory)), newest))
     }
 
-    /// Snapshots in memory, and the state of the one that is there.
+    /// Opens an in-memory snapshot store, and also returns the state of its snapshot, if it has one.
     pub(super) fn memory(
         kept: Arc<Mutex<Option<InMemory>>>,
     ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
@@ -81,7 +79,7 @@ impl SnapshotStore {
         Ok((Self::Memory(kept), newest))
     }
 
-    /// Writes a snapshot of `state`; when this returns it is durable.
+    /// Writes a snapshot of `state`, and waits until it is durable.
     pub(super) async fn save(
         &self,
         meta: SnapshotMeta,
@@ -102,7 +100,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Something to write a snapshot into that comes from another controller.
+    /// Returns a writer for a snapshot that is being received from another controller.
     pub(super) fn receive(&self) -> Result<SnapshotIo, SnapshotError> {
         match self {
             Self::Files(directory) => directory.receive(),
@@ -110,7 +108,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Checks and keeps what was received, and returns the state in it; when this returns it is durable.
+    /// Verifies a received snapshot, stores it durably, and returns its state.
     pub(super) async fn install(
         &self,
         meta: &SnapshotMeta,
@@ -139,7 +137,7 @@ impl SnapshotStore {
         Ok(state)
     }
 
-    /// The newest snapshot, opened for reading.
+    /// Opens the newest snapshot for reading.
     pub(super) fn current(&self) -> Result<Option<Snapshot>, SnapshotError> {
         match self {
             Self::Files(directory) => {

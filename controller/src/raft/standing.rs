@@ -1,7 +1,8 @@
-//! What a controller is, in a file beside its data: whose it is, and who else takes part.
+//! The membership file in the data directory: the id of the cluster that the data belongs to, and that cluster's
+//! controllers.
 //!
-//! Consensus needs none of it. It is for the moment before: data of another cluster is refused before it is opened, and
-//! a controller whose data is damaged knows whom to ask.
+//! Raft does not need it. It serves the startup check before Raft runs: data of another cluster is rejected before it
+//! is opened, and a controller with corrupt data still knows which peers to contact.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -16,24 +17,24 @@ use super::ControllerId;
 use super::disk::sync_dir;
 use super::leadership::ServerMetrics;
 
-/// The contents of the file. Members are only ever added.
+/// The contents of the membership file. For compatibility, fields are only ever added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Standing {
-    /// The cluster whose data it is; empty when nobody said.
+    /// The id of the cluster that the data belongs to. Empty if it is unknown.
     pub(super) cluster_id: String,
-    /// How often that cluster was begun again from what was left of it.
+    /// The number of times that the cluster has been recovered.
     pub(super) generation: u64,
-    /// Where all controllers were last, this one included.
+    /// The last known ids and addresses of all controllers, including this one.
     pub(super) controllers: Vec<Place>,
 }
 
-/// Where a controller is.
+/// The id and address of one controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
-    /// Hexadecimal.
+    /// The controller id in hexadecimal.
     pub(super) id: String,
-    /// As `host:port`.
+    /// The controller's address, as `host:port`.
     pub(super) address: String,
 }
 
@@ -42,7 +43,7 @@ pub(super) const FILE: &str = "standing.json";
 // === impl Standing ===
 
 impl Standing {
-    /// What stands in `data_dir`; nothing when there is no such file, or none that can be read.
+    /// Reads the membership file in `data_dir`. Returns the default if it is missing or unreadable.
     pub(super) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
         let read = fs::read(&path).and_then(|text| serde_json::from_slice(&text).map_err(io::Error::other));
@@ -58,7 +59,7 @@ impl Standing {
         })
     }
 
-    /// Replaces the file, whole or not at all.
+    /// Replaces the membership file atomically.
     pub(super) fn write(&self, data_dir: &Path) -> io::Result<()> {
         let path = data_dir.join(FILE);
         let draft = path.with_extension("tmp");
@@ -69,14 +70,14 @@ impl Standing {
         sync_dir(data_dir)
     }
 
-    /// Addresses of the others.
+    /// Returns the addresses of all controllers except `id`.
     pub(super) fn others(&self, id: ControllerId) -> impl Iterator<Item = &str> {
         let id = id.to_string();
         self.controllers.iter().filter(move |place| place.id != id).map(|place| place.address.as_str())
     }
 }
 
-/// Keeps the file up to date until openraft ends.
+/// Updates the membership file whenever the Raft membership changes, until openraft stops.
 pub(super) async fn follow(
     mut metrics: watch::Receiver<ServerMetrics>,
     data_dir: PathBuf,
@@ -91,7 +92,8 @@ pub(super) async fn follow(
             };
             metrics.membership_config.nodes().map(place).collect()
         };
-        // Before it hears of anybody a controller knows less than the file.
+        // The Raft membership is empty until the controller has loaded or received one, and must not overwrite the file
+        // then.
         if !controllers.is_empty() && controllers != standing.controllers {
             standing.controllers = controllers;
             let (written, dir) = (standing.clone(), data_dir.clone());
@@ -100,7 +102,7 @@ pub(super) async fn follow(
                 warn!(%error, "cannot save the membership file");
             }
         }
-        // Cancel-safe; an error means that openraft is gone.
+        // Cancel-safe. An error means that openraft has stopped.
         if metrics.changed().await.is_err() {
             return;
         }

@@ -1,4 +1,4 @@
-//! Why consensus does not start.
+//! The errors that prevent Raft from starting.
 
 use std::path::PathBuf;
 
@@ -6,27 +6,25 @@ use super::disk::DiskError;
 use super::salvage::SalvageError;
 use super::snapshot_store::SnapshotError;
 
-/// Why consensus did not start.
+/// The reason why Raft failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration contradicts itself.
     #[error("invalid Raft configuration: {}", .0.join("; "))]
     Config(Vec<String>),
-    /// The log cannot be used.
     #[error("cannot use the log")]
     Disk(#[from] DiskError),
-    /// The snapshots cannot be used.
     #[error("cannot use the snapshots")]
     Snapshots(#[from] SnapshotError),
-    /// The log begins after the newest snapshot that can be read: what is between them is lost here.
+    /// The log starts after the end of the newest readable snapshot, so this controller has lost the entries between
+    /// them.
     #[error("the log begins after entry {cut}, but the newest readable snapshot ends at {snapshot:?}")]
     Lost {
-        /// The newest purged entry.
+        /// The index of the newest purged entry.
         cut: u64,
-        /// The newest entry in a snapshot.
+        /// The last index that the newest readable snapshot covers, if there is a snapshot.
         snapshot: Option<u64>,
     },
-    /// Bytes are not what they were, and there is nobody who has them.
+    /// The data is corrupt, and there is no other controller to replicate it from.
     #[error(
         "the data in {} is damaged; use --recover to recover the cluster from the readable data, or \
          --restore FILE to restore a backup",
@@ -35,11 +33,11 @@ pub enum StartError {
     Damaged {
         /// The data directory.
         path: PathBuf,
-        /// What is wrong.
+        /// The error that revealed the corruption.
         #[source]
         source: Box<Self>,
     },
-    /// It is the data of another cluster.
+    /// The data directory belongs to another cluster than the identity file.
     #[error(
         "the data in {} belongs to cluster {found}, but the identity file belongs to cluster {expected}: \
          use the matching --identity file or another --data-dir",
@@ -48,27 +46,24 @@ pub enum StartError {
     Foreign {
         /// The data directory.
         path: PathBuf,
-        /// Whose data it is.
+        /// The cluster id in the data directory.
         found: String,
-        /// Whose keys were given.
+        /// The cluster id in the identity file.
         expected: String,
     },
-    /// Data that is not used any more cannot be moved.
     #[error("cannot quarantine the data in {}", path.display())]
     SetAside {
         /// The data directory.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: std::io::Error,
     },
-    /// The cluster cannot begin again.
+    /// Recovering the cluster with `--recover` or `--restore` failed.
     #[error(transparent)]
     Salvage(#[from] SalvageError),
-    /// The process ends.
     #[error("this controller is stopping")]
     Stopping,
-    /// openraft does not start.
+    /// openraft failed to start.
     #[error("consensus cannot start: {0}")]
     Raft(String),
 }
@@ -76,7 +71,7 @@ pub enum StartError {
 // === impl StartError ===
 
 impl StartError {
-    /// Whether bytes are not what they were: others may have them still.
+    /// Returns whether the error means corrupt or lost data, which other controllers may still have.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Self::Disk(error) => error.is_damage(),

@@ -1,8 +1,8 @@
-//! The state, as openraft drives it: entries come in their order and are applied, views and changes go out.
+//! The Raft state machine: applies committed entries in order, and publishes views and changes.
 //!
-//! All of it is in memory. What makes it durable is the log and the [snapshots](super::snapshot_store): at the start
-//! the newest snapshot is read, and the log after it is applied again. A view is published after a batch of entries,
-//! so nobody ever sees the state between two commands of one entry.
+//! The state is entirely in memory. The log and the [snapshots](super::snapshot_store) make it durable: at startup, the
+//! newest snapshot is loaded and the log after it is replayed. A view is published after a batch of entries, so no
+//! reader sees the state between two commands of one entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::storage_error::storage_error;
 use super::{ControllerId, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::feed::{Changes, Publisher};
 
-/// The state of one controller.
+/// One controller's replica of the state, to which openraft applies log entries.
 pub(super) struct StateMachine {
     id: ControllerId,
     state: Installation,
@@ -33,15 +33,15 @@ pub(super) struct StateMachine {
     digests: Digests,
 }
 
-/// The state as it was when a snapshot was asked for.
+/// A copy of the state at the moment when openraft requested a snapshot.
 pub(super) struct SnapshotBuilder {
     meta: SnapshotMeta,
     state: Installation,
     snapshots: SnapshotStore,
 }
 
-/// A command in a committed entry that this build cannot read. Going on without it would make a state that differs
-/// from the other controllers', so it stops this one.
+/// A committed entry has a command that this build cannot decode. Skipping it would make the state diverge from that of
+/// the other controllers, so this error stops the controller.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index} holds a command that this build cannot read: it was written by a newer version")]
 struct Unreadable {
@@ -50,13 +50,13 @@ struct Unreadable {
     source: Malformed,
 }
 
-/// How long entries are applied before other tasks of the process get a turn.
+/// How long entries are applied before yielding to other async tasks.
 const TURN: Duration = Duration::from_millis(5);
 
 // === impl StateMachine ===
 
 impl StateMachine {
-    /// Starts from a snapshot, or from nothing.
+    /// Creates the state machine from the `newest` snapshot, or with an empty state.
     pub(super) fn new(
         id: ControllerId,
         snapshots: SnapshotStore,
@@ -76,12 +76,11 @@ impl StateMachine {
         }
     }
 
-    /// Where its checkpoints go.
+    /// Returns the digest tracker that receives this state machine's checkpoints.
     pub(super) fn digests(&self) -> Digests {
         self.digests.clone()
     }
 
-    /// The state as it is.
     pub(super) fn into_state(self) -> Installation {
         self.state
     }
@@ -136,7 +135,7 @@ impl StateMachine {
         SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
-            // Names the one who wrote it too: another build may write the same state in other bytes.
+            // The id includes the writing controller, because another build may encode the same state differently.
             snapshot_id: format!("{index}-{term}-{}", self.id),
         }
     }

@@ -1,4 +1,4 @@
-//! openraft's storage errors from ours. Any of them stops openraft, and with it the process.
+//! Converts our errors to openraft's storage errors. Any such error stops openraft, and with it the process.
 
 use std::error::Error;
 
@@ -6,7 +6,7 @@ use openraft::{AnyError, ErrorSubject, ErrorVerb, StorageIOError};
 
 use super::{ControllerId, StorageError};
 
-/// Something about `subject` failed.
+/// Wraps `error` as an openraft storage error of the operation `verb` on `subject`.
 pub(super) fn storage_error(
     subject: ErrorSubject<ControllerId>,
     verb: ErrorVerb,

@@ -1,10 +1,10 @@
-//! From proposals to log entries, on the leader.
+//! Batches proposals into log entries on the leader.
 //!
-//! An entry costs far more than a command in it. So what arrives while entries are on their way is
-//! put together into the next one: a lone command goes at once, and the busier it gets the more commands share one
-//! sync of each disk. The order of arrival is the order in the entry.
+//! An entry costs far more than a command in it. So proposals that arrive while entries are in flight are batched into
+//! the next entry. A lone command is sent immediately, and under load more commands share one sync on each disk.
+//! Commands keep their order of arrival.
 //!
-//! The same gathering serves [`super::forward`], where what is put together is a call to the leader.
+//! [`super::forward`] uses the same batching for a follower's calls to the leader.
 
 use std::sync::Arc;
 
@@ -23,74 +23,74 @@ use super::basis::{Condition, Lead};
 use super::proposal::Proposal;
 use crate::limits::{ENTRIES_IN_FLIGHT, ENTRY_BYTES, ENTRY_COMMANDS, PROPOSALS_IN_FLIGHT};
 
-/// Where proposals go. Clones go to the same place.
+/// The sending side of the proposal queue. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Submitter {
     submissions: mpsc::UnboundedSender<Submission>,
     admission: Arc<Semaphore>,
 }
 
-/// What was proposed and how to say what became of it.
+/// A queued command, and the channel on which its outcome is reported.
 pub(super) struct Submission {
     envelope: Bytes,
     condition: Option<Condition>,
-    /// Whether a follower waits for it.
+    /// Whether a follower forwarded the command and waits for it.
     is_forwarded: bool,
     answer: oneshot::Sender<Answer>,
-    /// Given back when the outcome is known, however long that takes and whether or not anybody still waits.
+    /// The admission permit. It is released only when the outcome is known, even if the proposer has stopped waiting.
     _admitted: Admitted,
 }
 
-/// The right to make one proposal.
+/// A permit to submit one proposal.
 pub(crate) struct Admitted(#[expect(dead_code, reason = "held, never looked at")] OwnedSemaphorePermit);
 
-/// Why there is no answer.
+/// The reason why a proposal has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusal {
-    /// No log took it, nor will: it may be proposed again.
+    /// The command is not in any log and never will be, so it is safe to retry.
     NotProposed,
-    /// Like that, because too many proposals are under way.
+    /// The command was not proposed, because too many proposals are in flight. It is safe to retry.
     Overloaded,
-    /// Some log may have taken it. It may have been applied, or be applied later, or never.
+    /// The command may be in a log. It may have been applied, be applied later, or never be applied.
     Unknown,
 }
 
-/// What became of a command and the revision at which it did, or why that is not known.
+/// The revision and the reply of an applied command, or the reason why there is no result.
 pub(crate) type Answer = Result<(Revision, Reply), Refusal>;
 
-/// What a submitter's task works on.
+/// The receiving side of the proposal queue.
 pub(super) type Submissions = mpsc::UnboundedReceiver<Submission>;
 
-/// How much is put together.
+/// The limits for batching proposals.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// Batches under way at a time.
+    /// The maximum number of batches in flight.
     pub(super) in_flight: usize,
-    /// Commands of one batch.
+    /// The maximum number of commands in one batch.
     pub(super) commands: usize,
 }
 
-/// For log entries.
+/// The batching limits for the leader's log entries.
 const ENTRIES: Bounds = Bounds { in_flight: ENTRIES_IN_FLIGHT, commands: ENTRY_COMMANDS };
 
-/// The room for all proposals of one controller.
+/// Creates the semaphore that limits the proposals in flight on one controller.
 pub(super) fn admission() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(PROPOSALS_IN_FLIGHT))
 }
 
-/// A submitter that takes of the room there is, and what its task works on.
+/// Creates a proposal queue whose submitter takes its permits from `admission`.
 pub(super) fn channel(admission: Arc<Semaphore>) -> (Submitter, Submissions) {
-    // Bounded by the permits that every submission holds.
+    // The channel is effectively bounded, because every submission holds an admission permit.
     let (submissions, receiver) = mpsc::unbounded_channel();
     (Submitter { submissions, admission }, receiver)
 }
 
-/// Makes entries of what is submitted until the last [`Submitter`] is gone.
+/// Batches submitted commands into log entries until the last [`Submitter`] is dropped.
 pub(super) async fn run(raft: Raft<TypeConfig>, lead: Lead, submissions: Submissions) {
     pump(submissions, ENTRIES, |batch| write(&raft, &lead, batch)).await;
 }
 
-/// Puts together what waits and sends it on, a bounded number of batches at a time.
+/// Groups queued submissions into batches and passes them to `send`, with a limited number of batches in flight.
 pub(super) async fn pump<F>(mut submissions: Submissions, bounds: Bounds, send: impl Fn(Vec<Submission>) -> F)
 where
     F: Future<Output = ()>,
@@ -102,10 +102,11 @@ where
             biased;
             // Cancel-safe: a future that is not ready stays in the set.
             Some(()) = in_flight.next() => {}
-            // Cancel-safe: nothing is taken unless it is returned.
+            // Cancel-safe: `next` removes a submission from the queue only when it returns it.
             first = next(&mut carried, &mut submissions), if in_flight.len() < bounds.in_flight => match first {
                 Some(first) => {
-                    // This task runs straight after the first submitter. Others that are ready to submit get their turn first.
+                    // This task wakes straight after the first submission. Yield, so that other ready tasks can submit
+                    // into the same batch.
                     tokio::task::yield_now().await;
                     let (batch, beyond) = gather(first, &mut submissions, bounds.commands);
                     carried = beyond;
@@ -125,8 +126,9 @@ async fn next(carried: &mut Option<Submission>, submissions: &mut Submissions) -
     }
 }
 
-/// As much as fits into one batch, and what was taken and did not fit. A large command is alone in its batch. What nobody waits for any more is left out: its
-/// proposer was told that the outcome is unknown, and this makes it none.
+/// Fills one batch, starting with `first`, and also returns the submission that did not fit. A large command is alone
+/// in its batch. Submissions whose proposer has stopped waiting are dropped, which is safe because the proposer was
+/// told that the outcome is unknown.
 fn gather(
     first: Submission,
     submissions: &mut Submissions,
@@ -148,9 +150,10 @@ fn gather(
     (batch, None)
 }
 
-/// Writes one entry and answers those whose commands are in it.
+/// Writes a batch as one log entry, and sends each proposer its result.
 async fn write(raft: &Raft<TypeConfig>, lead: &Lead, mut batch: Vec<Submission>) {
-    // Nothing may be waited for between this and the call: openraft takes it before it can lose a term and win another.
+    // There must be no await between this check and `client_write`, so that openraft receives the entry before it can
+    // lose a term and win another.
     let is_outdated = |submission: &mut Submission| submission.condition.is_some_and(|it| !lead.accepts(it));
     refuse_all(batch.extract_if(.., is_outdated).collect(), Refusal::NotProposed);
     if batch.is_empty() {
@@ -172,25 +175,25 @@ async fn write(raft: &Raft<TypeConfig>, lead: &Lead, mut batch: Vec<Submission>)
     }
 }
 
-/// What a batch proposes.
+/// Returns the encoded commands of a batch.
 pub(super) fn envelopes(batch: &[Submission]) -> Vec<Bytes> {
     batch.iter().map(|submission| submission.envelope.clone()).collect()
 }
 
-/// The conditions of a batch as they are forwarded; 0: none.
+/// Returns the wire form of each command's condition, for forwarding. 0 means no condition.
 pub(super) fn terms(batch: &[Submission]) -> Vec<u64> {
     batch.iter().map(|submission| submission.condition.map_or(0, Condition::to_wire)).collect()
 }
 
-/// Answers in the order of the batch. Who is left without an answer learns that the outcome is unknown.
+/// Sends each submission its result, in batch order. A submission without a result sees an unknown outcome.
 pub(super) fn answer_each(batch: Vec<Submission>, answers: impl IntoIterator<Item = Answer>) {
     for (submission, answer) in batch.into_iter().zip(answers) {
-        // Whoever proposed it may have stopped waiting.
+        // The proposer may have stopped waiting.
         drop(submission.answer.send(answer));
     }
 }
 
-/// Tells all of them the same.
+/// Fails every submission of a batch with the same error.
 pub(super) fn refuse_all(batch: Vec<Submission>, refusal: Refusal) {
     answer_each(batch, std::iter::repeat(Err(refusal)));
 }
@@ -198,22 +201,23 @@ pub(super) fn refuse_all(batch: Vec<Submission>, refusal: Refusal) {
 // === impl Submitter ===
 
 impl Submitter {
-    /// Room for one more proposal; nothing when there are too many already.
+    /// Takes a permit for one proposal. Returns `None` if too many are already in flight.
     pub(crate) fn admit(&self) -> Option<Admitted> {
         Arc::clone(&self.admission).try_acquire_owned().ok().map(Admitted)
     }
 
-    /// How many proposals are under way.
+    /// Returns the number of proposals in flight.
     pub(crate) fn in_flight(&self) -> usize {
         PROPOSALS_IN_FLIGHT.saturating_sub(self.admission.available_permits())
     }
 
-    /// Proposes a command that a follower has forwarded, with its condition as it came. Dropping the future leaves the outcome unknown.
+    /// Proposes a command that a follower has forwarded, with its condition in wire form. Dropping the future leaves
+    /// the outcome unknown.
     pub(super) async fn submit(&self, envelope: Bytes, condition: Option<u64>, admitted: Admitted) -> Answer {
         self.send(envelope, condition.map(Condition::from_wire), true, admitted).await
     }
 
-    /// The same for a command of this controller.
+    /// Proposes a command that originates on this controller. Dropping the future leaves the outcome unknown.
     pub(crate) async fn submit_own(
         &self,
         envelope: Bytes,
@@ -233,7 +237,8 @@ impl Submitter {
         let (answer, answered) = oneshot::channel();
         let submission = Submission { envelope, condition, is_forwarded, answer, _admitted: admitted };
         self.submissions.send(submission).map_err(|_stopped| Refusal::NotProposed)?;
-        // The task answers everything it takes; if it is gone, whether it took this one is not known.
+        // The batching task responds to every submission that it takes. If the task has ended, it is unknown whether it
+        // proposed this one.
         answered.await.unwrap_or(Err(Refusal::Unknown))
     }
 }

@@ -1,4 +1,5 @@
-//! The stores through openraft's own suite; and below, controllers over real connections and over a simulated network.
+//! Runs openraft's storage test suite on the stores. The submodules test controllers over real connections and over a
+//! simulated network.
 
 mod cluster;
 pub(crate) mod harness;

@@ -1,8 +1,8 @@
-//! Decides when a jump of the host's clock becomes cluster time, and remembers expiry time across restarts.
+//! Decides when a jump of the host's clock becomes cluster time, and persists expiry time across restarts.
 //!
-//! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped: its clock was
-//! corrected, or it was suspended. If a majority has jumped together, which includes a single controller, nobody can tell
-//! whether the jump is right, and it is followed once it has lasted. Any other jump is never followed.
+//! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped: its
+//! clock was corrected, or it was suspended. If a majority has jumped together, which includes a single controller, the
+//! jump cannot be verified, and it is followed after a delay. Any other jump is never followed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,29 +17,32 @@ use super::Consensus;
 use super::comparison::Witness;
 use super::peers::Peers;
 
-/// How long a jump has to last if no steady clock confirms it. A time daemon corrects most mistakes sooner.
+/// How long a clock jump must last to be followed if no steady clock confirms it. A time daemon corrects most errors
+/// sooner.
 const UNCONFIRMED_DELAY: Duration = Duration::from_secs(300);
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The file in the data directory, and how often it is written: well within what counts as a long jump.
+/// The file in the data directory that stores expiry time. Its write interval, `EXPIRY_PERIOD`, is well below a long
+/// clock jump.
 const EXPIRY_FILE: &str = "expiry-time.json";
 const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
 
 // === impl Consensus ===
 
 impl Consensus {
-    /// The clock by which things are deleted for their age.
+    /// Returns the clock that age-based deletions use.
     pub(crate) fn expiry_clock(&self) -> Clock {
         self.bounded().expiry_clock()
     }
 
-    /// Accepts the host's clock as it is.
+    /// Accepts the current time of the host's clock, including any jump.
     pub(crate) fn follow_host_clock(&self) {
         self.bounded().follow();
     }
 
-    /// Watches for jumps until it is dropped. The tokens of `witnesses` are signed by the host's clock.
+    /// Watches for jumps of the host's clock until the future is dropped. `witnesses` signs its tokens with the host's
+    /// clock.
     pub(super) async fn watch_clock(self, witnesses: Peers) {
         let mut known: Option<(i64, Instant)> = None;
         loop {
@@ -70,7 +73,7 @@ impl Consensus {
         }
     }
 
-    /// Continues from the stored expiry time, or without one from the newest time in the state.
+    /// Resumes expiry time from the stored value or, if there is none, from the newest timestamp in the state.
     pub(super) fn resume_expiry_time(&self) {
         let newest = Expiry { unix_ms: self.view().newest().unix_ms(), hold_ms: 0 };
         let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
@@ -84,12 +87,12 @@ impl Consensus {
         }
     }
 
-    /// Stores expiry time until it is dropped.
+    /// Writes expiry time to disk periodically, until the future is dropped.
     pub(super) async fn store_expiry_time(self) {
         while let Some(directory) = self.data_dir().map(Path::to_owned) {
             let expiry = self.bounded().expiry();
             let written = tokio::task::spawn_blocking(move || write(&directory, expiry)).await;
-            // An older time only postpones deletions.
+            // A failed write is harmless: an older stored time only postpones deletions.
             if let Ok(Err(error)) = written {
                 debug!(%error, "cannot store expiry time");
             }
@@ -98,9 +101,10 @@ impl Consensus {
     }
 }
 
-/// Whether a jump that has lasted so long is to be followed, by what the other controllers say.
+/// Returns whether to follow a clock jump, given how long it has lasted and the clocks of the other controllers.
 fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[Witness]) -> bool {
-    // Clocks differ a little anyway, so a witness agrees if it is nearer to the new time than to the old.
+    // Clocks always differ slightly, so another controller agrees if its clock is nearer to the new time than to the
+    // old.
     let agrees = |one: &&Witness| one.is_voter && one.skew_ms.unsigned_abs() < jump_ms.unsigned_abs() / 2;
     let agreeing = heard.iter().filter(agrees);
     let steady = agreeing.clone().filter(|one| !one.response.has_clock_jumped).count();
@@ -135,7 +139,7 @@ mod tests {
         };
         let (agrees, jumped, disagrees) = (witness(900, false), witness(0, true), witness(-JUMP, false));
         let learner = Witness { is_voter: false, ..agrees.clone() };
-        // The voters, the witnesses, and whether it is followed at once and after the delay.
+        // Each row: the number of voters, the witnesses, and whether the jump is followed at once and after the delay.
         let rows = [
             (0, vec![], (true, true)),
             (1, vec![], (false, true)),

@@ -1,7 +1,7 @@
-//! What this controller promised, and where its log begins.
+//! Stores this controller's Raft vote and the position where its log begins.
 //!
-//! Only the log writer writes here, so that a vote and an entry reach the disk in the order in which openraft made
-//! them; see the [first page](super).
+//! Only the log writer writes here, so that votes and entries reach the disk in the order in which openraft produced
+//! them. See the [parent module](super).
 
 use berth_model::core::messagepack;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::disk::{Disk, DiskError};
 use super::{LogId, Vote};
 
-/// The tree of the vote and its two companions.
+/// The sled tree that holds the Raft vote, the committed and purged log ids, and the journal generation.
 #[derive(Clone)]
 pub(super) struct VoteStore(sled::Tree);
 
@@ -27,27 +27,28 @@ impl VoteStore {
         disk.tree(TREE).map(Self)
     }
 
-    /// The newest vote.
+    /// Returns the latest stored vote.
     pub(super) fn vote(&self) -> Result<Option<Vote>, DiskError> {
         self.get(VOTE, "vote")
     }
 
-    /// The newest entry that was known to be committed; it may be older than what is, never newer.
+    /// Returns the id of the last entry known to be committed. It may lag behind the true commit index, but is never
+    /// ahead.
     pub(super) fn committed(&self) -> Result<Option<LogId>, DiskError> {
         self.get(COMMITTED, "committed entry")
     }
 
-    /// The newest entry that was purged.
+    /// Returns the id of the last purged log entry.
     pub(super) fn cut(&self) -> Result<Option<LogId>, DiskError> {
         self.get(CUT, "purged entry")
     }
 
-    /// Replaces the vote. Not durable before the next sync, like the two below.
+    /// Replaces the vote. As with `put_committed` and `put_cut`, the change is not durable before the next sync.
     pub(super) fn put_vote(&self, vote: &Vote) -> sled::Result<()> {
         self.put(VOTE, vote)
     }
 
-    /// Replaces the committed entry.
+    /// Replaces the id of the last committed entry.
     pub(super) fn put_committed(&self, committed: Option<&LogId>) -> sled::Result<()> {
         match committed {
             Some(committed) => self.put(COMMITTED, committed),
@@ -55,17 +56,18 @@ impl VoteStore {
         }
     }
 
-    /// Replaces the newest purged entry.
+    /// Replaces the id of the last purged entry.
     pub(super) fn put_cut(&self, cut: &LogId) -> sled::Result<()> {
         self.put(CUT, cut)
     }
 
-    /// Which generation of the [journal](super::log_store) has what sled may lack.
+    /// Returns the generation of the [journal](super::log_store) that holds the changes that sled may not have synced.
     pub(super) fn generation(&self) -> Result<u64, DiskError> {
         Ok(self.get(GENERATION, "generation of the journal")?.unwrap_or_default())
     }
 
-    /// From the next sync on sled lacks nothing of this generation.
+    /// Increments the journal generation and returns the new one. After the next sync, sled has all changes of the old
+    /// one.
     pub(super) fn next_generation(&self) -> Result<u64, DiskError> {
         let next = self.generation()? + 1;
         self.put(GENERATION, &next).map_err(DiskError::write)?;

@@ -22,7 +22,7 @@ pub(super) async fn head(call: &Call<'_>, name: &str, digest: &Digest) -> Result
     let checked: pb::BatchCheckLayerAvailabilityResponse =
         call.ecr("BatchCheckLayerAvailability", &request).await?;
     let stored = checked.layers.first().and_then(|layer| layer.layer_size).map(i64::unsigned_abs);
-    // A layer of a cached image exists before it has been fetched.
+    // In a pull-through cache repository, a layer counts as existing before it has been fetched from upstream.
     let promised = || {
         let view = call.registry.handlers.shared().parts.consensus.view().in_region(call.region.0.as_ref());
         let layer = view.ecr().repositories.get(name)?.layers.get(digest)?;
@@ -43,7 +43,7 @@ pub(super) async fn get(call: &Call<'_>, name: &str, digest: &Digest) -> Result<
     send(call.registry, &call.region, name, digest, call.request).await
 }
 
-/// Streams a blob, or a range of it, to a client that may read it.
+/// Streams a blob, or a range of it, to a client that has already been authorised.
 pub(super) async fn send(
     registry: &Registry,
     region: &Chosen,

@@ -1,4 +1,4 @@
-//! The errors of the OCI Distribution Specification, and which of them each exception of ECR becomes.
+//! The errors of the OCI Distribution Specification, and their mapping from ECR exceptions.
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, StatusCode, header};
@@ -54,7 +54,7 @@ impl Failure {
         self
     }
 
-    /// Replaces one code by another.
+    /// Changes the error code to `to` if it is `from`.
     pub(super) fn recode(self, from: Code, to: Code) -> Self {
         if self.code == from { Self { code: to, ..self } } else { self }
     }
@@ -71,7 +71,7 @@ impl From<Fault> for Failure {
             "InvalidLayerPart" => Code::RangeInvalid,
             "InvalidLayer" | "ImageDigestDoesNotMatch" => Code::DigestInvalid,
             "InvalidRequest" => Code::BlobUploadInvalid,
-            // Names, tags and digests were checked with the path.
+            // Names, tags and digests were validated when the path was parsed, so the manifest is what is invalid.
             "InvalidParameter" | "Serialization" => Code::ManifestInvalid,
             "RequestEntityTooLarge" => Code::ManifestTooLarge,
             "ImageAlreadyExists" => Code::ManifestExists,
@@ -114,7 +114,8 @@ impl IntoResponse for Failure {
 // === impl Code ===
 
 impl Code {
-    /// Codes that the specification lacks are those of the reference implementation.
+    /// Returns the HTTP status and the error code. Codes that the specification lacks follow the reference
+    /// implementation.
     fn on_the_wire(self) -> (StatusCode, &'static str) {
         match self {
             Self::BlobUnknown => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
@@ -135,7 +136,7 @@ impl Code {
             Self::NoSuchEndpoint => (StatusCode::NOT_FOUND, "UNSUPPORTED"),
             Self::PaginationInvalid => (StatusCode::BAD_REQUEST, "PAGINATION_NUMBER_INVALID"),
             Self::TooManyRequests => (StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS"),
-            // Not a 5xx status, of which Docker would hide the message.
+            // Not a 5xx status, because Docker hides the message of those.
             Self::UpstreamFailed => (StatusCode::FAILED_DEPENDENCY, "UNAVAILABLE"),
             Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE"),
         }

@@ -1,4 +1,4 @@
-//! The lists of repositories, tags and referrers. A `Link` header leads to the next page.
+//! Lists repositories, tags and referrers. A `Link` header points to the next page.
 
 use std::ops::Bound;
 
@@ -15,9 +15,9 @@ use super::Call;
 use super::failure::{Code, Failure};
 use crate::api::error::Error;
 
-/// The most names in a page.
+/// The maximum number of repository names or tags in a page.
 const NAMES: usize = 10_000;
-/// No further page of the ECR API is added to a page of referrers that has reached this size.
+/// The size at which a page of referrers is complete: no further page of the ECR API is added to it.
 const REFERRER_BYTES: usize = 1 << 19;
 
 pub(super) async fn catalog(call: &Call<'_>) -> Result<Response, Failure> {
@@ -73,7 +73,7 @@ pub(super) async fn referrers(call: &Call<'_>, name: &str, subject: &Digest) -> 
     Ok((AppendHeaders(link), AppendHeaders(filtered), super::json(OCI_INDEX, &index)).into_response())
 }
 
-/// The local state, which a successful call has just brought up to date.
+/// Returns the local view, which the preceding successful API call has brought up to date.
 fn current(call: &Call<'_>) -> RegionView {
     call.registry.handlers.shared().parts.consensus.view().in_region(call.region.0.as_ref())
 }

@@ -86,7 +86,7 @@ pub(super) async fn delete(call: &Call<'_>, name: &str, reference: &str) -> Resu
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
-/// `invalid_tag` is the error for what is neither a tag nor meant as a digest.
+/// Parses a tag or a digest. `invalid_tag` is the error code for an invalid reference without a colon.
 fn parse(reference: &str, invalid_tag: Code) -> Result<Reference, Failure> {
     let code = if reference.contains(':') { Code::DigestInvalid } else { invalid_tag };
     reference.parse::<Reference>().map_err(|error| Failure::new(code, error.message))

@@ -10,13 +10,14 @@ use percent_encoding::percent_decode_str;
 
 use super::failure::{Code, Failure};
 
-/// An endpoint, with the repository that it is about.
+/// An endpoint of the registry, with the name of the repository in its path.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route<'a> {
     Base,
     Catalog,
     Tags(&'a str),
-    /// The reference is not checked here, since the error for an invalid one depends on the method.
+    /// A repository and a manifest reference. The reference is not validated here, because the error for an invalid one
+    /// depends on the HTTP method.
     Manifest(&'a str, String),
     Referrers(&'a str, Digest),
     Blob(&'a str, Digest),
@@ -24,13 +25,13 @@ pub(super) enum Route<'a> {
     Upload(&'a str, &'a str),
 }
 
-/// Reads a digest in a path or a query.
+/// Parses a digest from a path or a query string.
 pub(super) fn digest(text: &str) -> Result<Digest, Failure> {
     name::digest(text).map_err(|error| Failure::new(Code::DigestInvalid, error.message))
 }
 
-/// The bytes that a `Range` header selects from a blob, which are none if it cannot be satisfied. As HTTP allows, a header
-/// with several ranges or another unit is ignored.
+/// Returns the byte range that a `Range` header selects from a blob, which is empty if it cannot be satisfied. Returns
+/// `None` for several ranges or another unit: HTTP allows such a header to be ignored.
 pub(super) fn range(header: &str, size: u64) -> Option<Range<u64>> {
     let (first, last) = header.strip_prefix("bytes=")?.trim().split_once('-')?;
     Some(match (first, last) {
@@ -40,14 +41,15 @@ pub(super) fn range(header: &str, size: u64) -> Option<Range<u64>> {
     })
 }
 
-/// The bytes of a chunk, from its `Content-Range` header: `FIRST-LAST`, or HTTP's own form.
+/// Parses the byte range of an upload chunk from its `Content-Range` header: `FIRST-LAST`, or the standard HTTP form.
 pub(super) fn chunk(header: &str) -> Option<Range<u64>> {
     let (first, last) = header.trim_start_matches("bytes ").split('/').next()?.split_once('-')?;
     let range = first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?;
     (range.start <= range.end).then_some(range)
 }
 
-/// Any text as a path, a range and a challenge: it is rejected, or what is read is safe to use.
+/// Fuzz target: parses `text` as a path, a range and an authentication challenge, and asserts that any result is safe
+/// to use.
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(text: &str) {
     if let Ok(Route::Tags(name) | Route::Manifest(name, _) | Route::Blob(name, _) | Route::Upload(name, _)) =

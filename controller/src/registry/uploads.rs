@@ -60,7 +60,7 @@ pub(super) async fn status(call: &Call<'_>, name: &str, id: &str) -> Result<Resp
     Ok((StatusCode::NO_CONTENT, position(name, upload.id, upload.length)).into_response())
 }
 
-/// After an interrupted chunk the upload stays, so that the client can resume it.
+/// Appends a chunk to an upload. The upload survives an interrupted chunk, so that the client can resume it.
 pub(super) async fn append(
     call: &Call<'_>,
     name: &str,
@@ -153,7 +153,8 @@ impl<'a> Upload<'a> {
     }
 }
 
-/// The location is relative, so it works through any proxy and on any controller.
+/// Returns the headers that report an upload's progress. `Location` is relative, so it works through any proxy and on
+/// any controller.
 fn position(name: &str, id: UploadId, length: u64) -> [(HeaderName, String); 3] {
     [
         (header::LOCATION, format!("/v2/{name}/blobs/uploads/{id}")),

@@ -1,4 +1,5 @@
-//! Certificates, as the Certificate Manager has them: the handlers. Keys are sealed before they are proposed, and nobody is told them again but proxies.
+//! The handlers of AWS Certificate Manager (ACM). Private keys are sealed before they are proposed, and are sent only
+//! to proxies.
 
 use berth_model::acm::seal_of;
 use berth_model::acm::validate::{self, Brought};
@@ -64,7 +65,7 @@ impl Certificates for Handlers {
             let mut certificate = validate::describe(request, view, now)?;
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
-                // Whatever is in it leads to the hosts with a proxy.
+                // Every name under the traffic domain resolves to the hosts that run a proxy.
                 record.value.get_or_insert_with(|| format!("acm.{domain}."));
             }
             Ok(pb::DescribeCertificateResponse { certificate: Some(certificate) })
@@ -145,7 +146,7 @@ impl Certificates for Handlers {
     }
 }
 
-/// A number as ids of certificates are written.
+/// Formats `number` as a UUID, the form of certificate ids.
 fn uuid(number: u128) -> String {
     let digits = format!("{number:032x}");
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")

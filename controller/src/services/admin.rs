@@ -1,4 +1,4 @@
-//! What the command line asks for and the ECS API has no word for: the handlers.
+//! The handlers of the admin API: operations that the CLI needs and that have no equivalent in ECS.
 
 use berth_model::core::error::ApiError;
 use berth_model::servicediscovery::validate::describe::describe as describe_names;
@@ -28,7 +28,7 @@ mod reconcile;
 mod security_groups;
 mod usage;
 
-/// What one message of a backup carries.
+/// The maximum size of one message in a backup stream.
 const BACKUP_PART_BYTES: usize = 256 << 10;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;

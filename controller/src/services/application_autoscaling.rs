@@ -1,4 +1,4 @@
-//! Services that scale by themselves, as Application Auto Scaling has them: the handlers.
+//! The handlers of Application Auto Scaling, which scales ECS services.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! ListAccessActivity: what users and roles have called, summed up from the daily and hourly records of the audit trail.
+//! The `ListAccessActivity` handler: summarises the calls of users and roles from the daily and hourly records of the
+//! audit trail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,13 +19,14 @@ use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED, RETENTION_DAYS};
 
 pub(super) mod definition;
 
-/// Entries of a response, and the time to find them. Beyond either, the oldest are missing and the response says so.
+/// The maximum number of entries in a response and, below, the time limit of the search. Beyond either, the oldest
+/// entries are omitted and the response is marked as truncated.
 const ENTRIES: usize = 5_000;
 const SEARCH_TIME: Duration = Duration::from_secs(8);
-/// Longer than `role/` and any name of IAM.
+/// The maximum length of a principal. It exceeds `role/` plus any IAM name.
 const PRINCIPAL_BYTES: usize = 256;
 
-/// Entries by principal, action, resource and verdict.
+/// The latest reason and the first and last time seen, keyed by principal, action, resource and verdict.
 #[derive(Default)]
 struct Summary {
     entries: BTreeMap<[String; 4], (String, Timestamp, Timestamp)>,
@@ -72,7 +74,7 @@ impl Audit for Handlers {
     }
 }
 
-/// The number of days.
+/// Validates the request, and returns the number of days to search.
 fn validate(request: &pb::ListAccessActivityRequest) -> Result<u32, ApiError> {
     let principal = &request.principal;
     let is_named = principal.starts_with("role/") || principal.starts_with("user/");
@@ -89,7 +91,7 @@ fn validate(request: &pb::ListAccessActivityRequest) -> Result<u32, ApiError> {
 // === impl Summary ===
 
 impl Summary {
-    /// Records come newest first, so an entry has its latest reason.
+    /// Adds an audit record. Records arrive newest first, so each entry has the reason of its latest record.
     fn add(&mut self, found: peer::FoundLogEvent) {
         let event = found.event.unwrap_or_default();
         let Activity { action, resource, verdict, reason } =

@@ -1,4 +1,4 @@
-//! Groups, machines and drivers as `berth capacity` and the console show them: the handlers.
+//! The handlers of the capacity API, which lists groups, machines and drivers for `berth capacity` and the console.
 
 use berth_model::ecs::view::name;
 use berth_proto::capacity::v1 as pb;
@@ -54,7 +54,7 @@ impl Capacity for Handlers {
             return Ok(Response::new(pb::DescribeCapacityGroupResponse::default()));
         };
         let (drivers, now) = (self.drivers(), self.shared().now());
-        // The explanation packs every waiting task, which can take a second.
+        // Use a blocking thread: the explanation bin-packs every waiting task, which can take a second.
         let described =
             tokio::task::spawn_blocking(move || render::description(&group, &view, &drivers, now));
         described.await.map(Response::new).map_err(|_| Status::internal("The group could not be described."))

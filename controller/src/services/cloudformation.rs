@@ -1,4 +1,5 @@
-//! CloudFormation: the handlers. Requests are checked here and not in the model, because that takes calls to other services.
+//! The handlers of CloudFormation. Requests are validated here and not in the model, because validation calls other
+//! services.
 
 use berth_model::cloudformation::Command;
 use berth_model::cloudformation::limits::REASON_BYTES;
@@ -32,12 +33,12 @@ mod render;
 mod session;
 mod source;
 
-/// A reason that fits into the state.
+/// Truncates a status reason to the length that the state stores.
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(REASON_BYTES)].to_owned()
 }
 
-/// Problems, one in each line, as many as fit into `limit` bytes.
+/// Formats problems one per line, as many as fit into `limit` bytes.
 fn listed(problems: &[String], limit: usize) -> String {
     let mut text = if problems.len() > 1 {
         format!("The template has {} problems:", problems.len())

@@ -1,4 +1,4 @@
-//! CloudTrail's LookupEvents on the audit trail: the handler.
+//! The handler of CloudTrail's `LookupEvents`, which searches the audit trail.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ mod query;
 
 use query::Query;
 
-/// After this time, a lookup returns what it has found and a token.
+/// The time limit of a lookup. After it, the lookup returns its results so far and a pagination token.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
-/// Events read at a time when a filter will discard some.
+/// The number of events per read when a filter will discard some of them.
 const CANDIDATES: u32 = 200;
 
 impl Trails for Handlers {
@@ -88,7 +88,7 @@ mod tests {
     fn every_aws_service_has_its_event_source() {
         for service in crate::services::ALL {
             let package = service.package.split('.').nth(1).unwrap();
-            // S3 has a protocol of its own, so its definition has no AWS names.
+            // S3 uses a separate protocol, so its service definition has no AWS names.
             let own = (package == "s3").then_some(package);
             let name = service.aws.as_ref().map(|aws| aws.signing_name).or(own);
             let expected = name.map(|name| format!("{name}.amazonaws.com"));

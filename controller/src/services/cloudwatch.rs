@@ -1,4 +1,4 @@
-//! Metrics and alarms, as CloudWatch has them: the handlers.
+//! The handlers of CloudWatch metrics and alarms.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ mod remote_write;
 // === impl Handlers ===
 
 impl Handlers {
-    /// Answers a request that reads metrics, which may be on a disk.
+    /// Serves a request that reads metrics. `answer` runs on a compute thread, because it may read from disk.
     async fn measured<Q: InCluster<Scope = State> + Clone + 'static, A: Send + 'static>(
         &self,
         request: Request<Q>,
@@ -89,7 +89,7 @@ impl Metrics for Handlers {
     ) -> Answer<pb::GetMetricDataResponse> {
         let permit = Arc::clone(&self.shared().metric_reads).acquire_owned().await;
         let answer = self.measured(request, move |request, _, source, now| {
-            // Held until the evaluation ends, even if the client has left.
+            // Hold the permit until the evaluation ends, even if the client has disconnected.
             let _permit = permit;
             read::figures(request, source, now)
         });
@@ -160,7 +160,7 @@ impl Alarms for Handlers {
         let now = self.shared().now();
         let answer = self.read(request, |request, view| {
             let page = describe::history(request, view, now)?;
-            // No alarm has contributors.
+            // Berth's alarms have no contributors, so filtering by one matches nothing.
             if !request.alarm_contributor_id().is_empty() {
                 return Ok(pb::DescribeAlarmHistoryResponse::default());
             }

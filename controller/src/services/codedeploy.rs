@@ -1,4 +1,4 @@
-//! Deployments as CodeDeploy has them: the handlers.
+//! The handlers of CodeDeploy.
 
 use std::sync::Arc;
 
@@ -183,7 +183,8 @@ impl Deployments for Handlers {
                 .try_for_each(as_json)
                 .map_err(Error::from)?;
         }
-        // Only now is it known which task definition the deployment runs, and so which roles it passes.
+        // Authorise again: the AppSpec from S3 names the task definition, which determines the roles that the
+        // deployment passes.
         if is_from_s3 && let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>() {
             guard.authorize(Decoded {
                 message: request.get_ref(),

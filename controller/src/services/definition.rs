@@ -1,4 +1,4 @@
-//! What a service declares about itself: names, protocol, routes, reconcilers and jobs.
+//! The declaration of an API service: its names, protocol, routes, reconcilers and jobs.
 
 use tonic::service::Routes;
 
@@ -9,19 +9,19 @@ use crate::reconcile::Start;
 
 /// One service of the API.
 pub(crate) struct Definition {
-    /// Its protobuf package.
+    /// The service's protobuf package.
     pub(crate) package: &'static str,
-    /// How AWS clients address it. `None` for a service that AWS does not have.
+    /// The names and protocols that AWS clients use for the service. `None` for a service that AWS does not have.
     pub(crate) aws: Option<AwsService>,
-    /// Whether its calls count against the concurrency limit and the rate limit of their access key.
+    /// Whether the service's calls count against the concurrency limit and their access key's rate limit.
     pub(crate) is_throttled: bool,
-    /// Adds its gRPC servers to the routes.
+    /// Adds the service's gRPC servers to the routes.
     pub(crate) routes: fn(Routes, &Handlers) -> Routes,
-    /// Declares what each of its operations needs of the caller.
+    /// Declares the permissions that each of the service's operations requires.
     pub(crate) permissions: fn(&mut Operations),
-    /// The planners that the leader runs for it.
+    /// The reconcilers that the leader runs for the service.
     pub(crate) reconcilers: &'static [Start],
-    /// The leader's work for it that does I/O.
+    /// The service's background jobs: work on the leader that does I/O.
     pub(crate) jobs: &'static [job::Start],
 }
 

@@ -1,4 +1,4 @@
-//! The network of a region, as EC2 tells it: the handlers.
+//! The EC2 handlers that describe a region's network, instances and images.
 
 use std::collections::BTreeSet;
 
@@ -143,7 +143,7 @@ impl Networks for Handlers {
     }
 }
 
-/// The letters of the zones that a request names, or else of those that are listed.
+/// Returns the letters of the availability zones that a request names, or of all listed zones if it names none.
 fn letters(
     request: &pb::DescribeAvailabilityZonesRequest,
     catalog: &Catalog<'_>,

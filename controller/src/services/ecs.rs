@@ -1,4 +1,4 @@
-//! ECS: the handlers, one module per resource.
+//! The handlers of ECS, with one module per resource.
 
 mod account_setting;
 mod capacity_provider;

@@ -1,4 +1,4 @@
-//! Classic Load Balancers: the handlers. They are stored with the other load balancers, in the model's `elbv2`.
+//! The handlers of Classic Load Balancers. They are stored with the other load balancers, in the model's `elbv2`.
 
 use berth_model::elbv2::validate::classic::{self, attribute, instance, listener, network, policy};
 use berth_proto::classic::v1 as pb;

@@ -1,4 +1,4 @@
-//! Load balancers, as Elastic Load Balancing has them: the handlers.
+//! The Elastic Load Balancing handlers for load balancers.
 
 use berth_model::ec2::subnet;
 use berth_model::elbv2::{HOSTED_ZONE, LoadBalancer, validate};

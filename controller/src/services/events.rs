@@ -1,4 +1,4 @@
-//! EventBridge: the handlers, and the two jobs of the leader that match events and deliver them.
+//! The handlers of EventBridge, and the leader's two jobs that match events and deliver them.
 
 use berth_model::core::error::ApiError;
 use berth_model::events::validate::connection::Sealer;

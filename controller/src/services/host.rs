@@ -1,4 +1,4 @@
-//! Join tokens, hosts and key rotation: the operator's handlers.
+//! The handlers that operators call to manage join tokens, hosts and key rotation.
 
 use berth_model::core::error::ApiError;
 use berth_model::host::{self, validate};

@@ -1,4 +1,4 @@
-//! IAM: the handlers, one module for each type of entity. `api` enforces the policies that are stored here.
+//! The IAM handlers, with one module for each type of entity. The `api` module enforces the policies that they store.
 
 mod access_key;
 pub(super) mod definition;

@@ -1,4 +1,4 @@
-//! Berth's own API for schedules and scheduled rules: the handlers.
+//! The handlers of the jobs API, Berth's own API for schedules and scheduled rules.
 
 use berth_model::command::Outcome;
 use berth_model::schedules::validate::job as validate;

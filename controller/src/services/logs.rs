@@ -1,4 +1,4 @@
-//! Log groups, streams and events: the handlers. Groups are in the state, the rest is in the archive.
+//! The CloudWatch Logs handlers. Log groups are in the replicated state; streams and events are in the log archive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Logs for Handlers {
             Ok(pb::DescribeLogGroupsResponse { log_groups, next_token: page.next_token })
         });
         let mut answer = answer.await?;
-        // Without a majority that could say it, the groups are told all the same.
+        // If no quorum of the log archive can report the sizes, return the log groups without them.
         if !ids.is_empty()
             && let Ok(sizes) = self.shared().parts.archive.measure(&ids).await
         {
@@ -200,7 +200,7 @@ impl Logs for Handlers {
         let request = request.into_inner();
         let put =
             validate::event::put(&request, &view, self.shared().now()).map_err(IntoStatus::into_status)?;
-        // Nothing here looks for events by what they are of. The events themselves are kept, and the sender is told.
+        // Berth cannot search events by entity. It stores the events, and reports the entity as rejected.
         let unsupported =
             || pb::RejectedEntityInfo { error_type: Some("UnsupportedLogGroupType".to_owned()) };
         let told = request.entity.is_some().then(unsupported);
@@ -241,7 +241,7 @@ impl Logs for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// The state of the region that a request is in.
+    /// Returns a linearizable view of the request's region.
     async fn view_for<Q>(&self, request: &Request<Q>) -> Result<Arc<State>, Status> {
         let region = Chosen::of(request.extensions());
         self.shared().linearized_view(region).await.map_err(Error::into)
@@ -264,7 +264,7 @@ fn group_of(group: &LogGroup, view: &State) -> pb::LogGroup {
     }
 }
 
-/// The position that a message tells.
+/// Converts a log event's key to a `Position`. A missing key gives the default position.
 fn position(key: Option<&berth_proto::peer::v1::LogEventKey>) -> Position {
     key.map(Position::from_message).unwrap_or_default()
 }

@@ -18,7 +18,7 @@ mod permissions;
 // === impl Handlers ===
 
 impl Handlers {
-    /// Makes a change whose response is its `ChangeInfo`.
+    /// Applies a change to a hosted zone, for operations that respond with a `ChangeInfo`.
     async fn change_zone<Q: InCluster<Scope = Installation>, A>(
         &self,
         (comment, request): (Option<String>, Request<Q>),

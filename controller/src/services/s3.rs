@@ -1,7 +1,7 @@
-//! The handlers of S3's objects and multipart uploads.
+//! The handlers for S3 objects and multipart uploads.
 //!
-//! No message names a blob or a key of the cipher. Bytes are stored after the request is authorised and checked, and
-//! before the command that names them is proposed.
+//! API messages never refer to blobs or encryption keys. An object's bytes are stored after the request is authorised
+//! and validated, and before the command that refers to them is proposed.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Objects for Handlers {
         let incoming = Incoming::of(transfer, put.content.as_mut());
         let view = shared.installation().await?;
         object::check_put(put, incoming.size, &view).map_err(Error::from)?;
-        // A slow upload must not hold on to an old state.
+        // Release the view, so that a slow upload does not keep an old state in memory.
         drop(view);
         let key = DataKey::generate(&shared.parts.entropy);
         let stored = shared.store_part(incoming, &put.content.clone().unwrap_or_default(), &key).await?;

@@ -1,4 +1,4 @@
-//! EventBridge Scheduler: the handlers.
+//! The EventBridge Scheduler handlers.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::schedules::validate::{self, group};
@@ -132,7 +132,7 @@ fn check_target(
     })
 }
 
-/// Rejects a universal target whose operation or input no run could send.
+/// Rejects a universal target whose operation or input is invalid, so that every run of the schedule would fail.
 fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> {
     let (Some((service, operation)), Some(client)) =
         (validate::universal(target.arn()), Client::of(handlers))
@@ -147,7 +147,8 @@ fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> 
     if mistakes.is_empty() { Ok(()) } else { Err(ApiError::new(Exception::Validation, mistakes.join(" "))) }
 }
 
-/// Rejects a role that a run could not assume. Terraform recognises the first sentence, and retries.
+/// Rejects a role that the schedule could not assume. Terraform recognises the first sentence of the error message, and
+/// retries.
 fn check_role(handlers: &Handlers, target: &pb::Target, group: &str, view: &State) -> Result<(), ApiError> {
     let (arn, deployment) = (target.role_arn(), handlers.shared().parts.consensus.view());
     let source_arn = group_arn(view.scope(), validate::group_name(group));

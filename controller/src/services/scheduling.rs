@@ -1,4 +1,4 @@
-//! What the scheduler can say and do beyond the ECS API: the handlers.
+//! The handlers of Berth's scheduling API: placement explanations, drains, interruptions and rebalancing.
 
 use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
 use berth_model::core::time::Timestamp;

@@ -1,4 +1,5 @@
-//! Secrets: the handlers. Values are sealed before they are proposed and opened only for who asks for them.
+//! The Secrets Manager handlers. Values are sealed before they are proposed, and unsealed only when a request needs
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -302,10 +303,10 @@ impl Secrets for Handlers {
     }
 }
 
-/// A value as a request brought it.
+/// A secret value from a request, in plain and in sealed form.
 struct Brought<'a> {
     shared: &'a Shared,
-    /// What it is sealed for.
+    /// The identifier of the secret, to which the sealed value is bound.
     subject: String,
     value: Option<String>,
     is_binary: bool,
@@ -327,7 +328,7 @@ impl Brought<'_> {
 // === impl Shared ===
 
 impl Shared {
-    /// A value, opened for whoever may ask for it.
+    /// Returns the decrypted secret value that `request` selects. The request must already be authorised.
     pub(crate) fn secret(
         &self,
         request: &pb::GetSecretValueRequest,
@@ -352,7 +353,8 @@ impl Shared {
 // === impl Handlers ===
 
 impl Handlers {
-    /// What a value is sealed for is the secret's name, whatever a request calls it.
+    /// Resolves a secret's name or ARN to its name. Sealed values are bound to the name, however the request refers to
+    /// the secret.
     async fn name(&self, extensions: &Extensions, reference: &str) -> Result<String, Status> {
         let view = self.shared().linearized_view(Chosen::of(extensions)).await.map_err(Status::from)?;
         validate::name(reference, &view).map_err(|error: ApiError| error.into_status())

@@ -1,4 +1,4 @@
-//! Names of services, as Cloud Map has them: the handlers.
+//! The Cloud Map handlers. This file has the operations on namespaces, asynchronous operations and tags.
 
 use berth_model::servicediscovery::Kind;
 use berth_model::servicediscovery::validate::{self, NamespaceUpdate, NewNamespace};

@@ -1,4 +1,4 @@
-//! SNS: the handlers.
+//! The SNS handlers.
 
 use berth_model::core::arn::region_of;
 use berth_model::core::id::Region;
@@ -92,7 +92,8 @@ impl Topics for Handlers {
         .await
     }
 
-    /// Anybody may call it: the token is the proof. So the region is that of the topic.
+    /// Needs no authentication, because the confirmation token is the proof. The region therefore comes from the
+    /// topic's ARN.
     async fn confirm_subscription(
         &self,
         request: Request<pb::ConfirmSubscriptionRequest>,
@@ -160,7 +161,7 @@ impl Vault for Shared {
     }
 }
 
-/// Checks an endpoint with the parser that will read it for each delivery.
+/// Validates a subscription's endpoint with the same parser that deliveries use.
 fn check_endpoint(request: &pb::SubscribeRequest) -> Result<(), &'static str> {
     match Protocol::named(request.protocol()) {
         Some(Protocol::Email | Protocol::EmailJson)

@@ -21,7 +21,7 @@ pub(super) mod definition;
 mod permissions;
 mod session;
 
-/// Source: STS API, `GetSessionToken.DurationSeconds`.
+/// The allowed session durations. Source: STS API, `GetSessionToken.DurationSeconds`.
 const SECONDS: std::ops::RangeInclusive<i32> = 900..=129_600;
 const DEFAULT_SECONDS: i32 = 43_200;
 
@@ -52,7 +52,8 @@ impl SecurityTokens for Handlers {
         request: Request<pb::GetSessionTokenRequest>,
     ) -> Answer<pb::GetSessionTokenResponse> {
         let principal = caller(&request)?;
-        // The new session would be one of the key behind the role, which may have more rights.
+        // Reject role sessions: the new session would belong to the access key that assumed the role, which may have
+        // more permissions.
         if principal.role_session().is_some() {
             return Err(denied("Cannot call GetSessionToken with session credentials").into());
         }
@@ -84,7 +85,8 @@ impl SecurityTokens for Handlers {
         session::limit(&mut assumed, request.policy.as_deref(), &request.policy_arns, &view)?;
         session::tag(&mut assumed, &request, principal.assumed())?;
         assumed.is_restricted |= !has_administrator_rights(&principal, &view);
-        // The new session ends with whatever the caller's credential ends with.
+        // The new session inherits the caller's claims, so whatever revokes the caller's credential also revokes the
+        // session.
         let base = principal
             .temporary
             .as_deref()
@@ -108,7 +110,8 @@ impl SecurityTokens for Handlers {
         let origin = Origin::of(request.extensions());
         let request = request.into_inner();
         let shared = self.shared();
-        // An unauthenticated caller costs the other controllers nothing until its token is verified.
+        // Use the local view until the token is verified, so that unauthenticated callers put no load on other
+        // controllers.
         let view = shared.parts.consensus.view();
         let (token, invalid) = (request.web_identity_token(), Exception::InvalidIdentityToken);
         let issuer = issuer(token).ok_or_else(|| {
@@ -149,7 +152,8 @@ impl SecurityTokens for Handlers {
     }
 }
 
-/// A role without a policy has an administrator's rights, so a web identity gets it only in audit mode.
+/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so it is allowed
+/// only in audit mode.
 fn check_web_role(
     name: &str,
     arn: &str,
@@ -176,7 +180,7 @@ fn check_web_role(
 // === impl Shared ===
 
 impl Shared {
-    /// Credentials of a role session, and who their holder is.
+    /// Issues credentials for a role session, and returns them with the session's `AssumedRoleUser`.
     fn assume(
         &self,
         base: Claims,

@@ -1,4 +1,4 @@
-//! What tasks ask through the agent of their instance: the handlers.
+//! The handlers that agents call on behalf of their tasks: credentials, scale-in protection, tags, secrets and logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,10 +33,10 @@ mod secrets;
 
 use secrets::Places;
 
-/// How long credentials of a task are good. Source: ECS, six hours.
+/// The lifetime of task role credentials. Source: ECS, six hours.
 const CREDENTIALS: Duration = Duration::from_secs(6 * 60 * 60);
 
-/// The agent that asks.
+/// The agent that sent a request.
 struct Caller {
     region: Option<Region>,
     proven: Proven,
@@ -164,13 +164,13 @@ impl Caller {
 // === impl Handlers ===
 
 impl Handlers {
-    /// A task that runs on the instance whose agent asks.
+    /// Looks up a task, and checks that it runs on the calling agent's instance.
     async fn task(
         &self,
         caller: &Caller,
         (container_instance, task): (&str, &str),
     ) -> Result<(RegionView, Arc<Task>, Arc<TaskDefinition>), Status> {
-        // Agents share one key: without this, one could ask for the secrets of another's tasks.
+        // Agents can share one key. Without this check, an agent could request the secrets of another agent's tasks.
         caller.proven.check(container_instance)?;
         let view = self.shared().linearized_view(caller.region.as_ref()).await.map_err(Status::from)?;
         let found = validate::find(container_instance, task, &view).map_err(Error::from)?;

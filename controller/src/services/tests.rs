@@ -1,5 +1,5 @@
-//! The API over a single controller: real services, layers and network, real validation, and a real state. Only the
-//! log is not replicated.
+//! API tests against a single controller, with real handlers, middleware, network, validation and state. Only Raft
+//! replication is left out.
 
 mod account;
 mod admin;
@@ -32,14 +32,14 @@ mod task_definition;
 mod task_set;
 mod unmade;
 
-/// Writes a test for each case, which runs against a controller of its own, and checks that the case called the
-/// operation that it says it covers, with the answer that it says.
+/// Defines a test for each case, with its own controller. Each test also checks that the case called its declared
+/// operation, with the declared outcome.
 macro_rules! cases {
     (
         $package:literal,
         $(($operation:ident, $kind:ident, $name:ident, async |$controller:ident| $body:block)),+ $(,)?
     ) => {
-        /// Operations and whether they are answered or refused, as these cases cover them.
+        /// The operations that these cases cover, each with its outcome: success or rejection.
         pub(in crate::services::tests) const COVERED: &[(&str, $crate::services::tests::coverage::Kind)] = &[$((
             concat!($package, ".", stringify!($operation)),
             $crate::services::tests::coverage::Kind::$kind,

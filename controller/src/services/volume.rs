@@ -1,4 +1,4 @@
-//! Persistent volumes: the handlers.
+//! The handlers for persistent volumes.
 //!
 //! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in `worker`.
 

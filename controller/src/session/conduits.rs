@@ -1,8 +1,8 @@
-//! Conduits: a caller asks for one, the agent that runs the task is told, and calls back with a stream of its own, in both
-//! directions.
+//! Exec streams (conduits) to agents. When a client requests one, the controller notifies the task's agent, which calls
+//! back with a separate bidirectional stream.
 //!
-//! A conduit is known by an id that nobody can guess. Whoever asked holds its output; when that goes away, so does the
-//! agent's call. Once the agent has called, the conduit lives as long as that call, and no longer needs the session.
+//! An exec stream has an unguessable id. The client holds the output, and dropping it ends the agent's call. Once the
+//! agent has called back, the stream lives as long as that call, and does not depend on the agent's session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,31 +20,28 @@ use super::registry::Registry;
 use crate::conduit::{Outputs, is_last, over};
 use crate::limits::{CONDUIT_CALL_BACK, CONDUIT_CHUNKS_IN_FLIGHT, CONDUITS};
 
-/// Why there is no conduit.
+/// Why an exec stream could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The agent's session is not here.
     #[error("the instance's agent is not connected to this controller")]
     NotHere,
-    /// As many as there may be are open.
     #[error("the limit of {CONDUITS} open exec streams is reached")]
     TooMany,
-    /// Its id is that of another.
     #[error("an exec stream with this id is already open")]
     Taken,
 }
 
-/// The conduits through this controller to agents that have their sessions here. Cheap to clone.
+/// The open exec streams to the agents that are connected to this controller. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Conduits {
     registry: Registry,
     open: Arc<Mutex<BTreeMap<String, Open>>>,
 }
 
-/// One that somebody waits for.
+/// An exec stream that a client has requested and still holds.
 #[derive(Debug)]
 struct Open {
-    /// Taken by the agent's call.
+    /// The channel ends for the agent's side. `None` once the agent has called back and taken them.
     waiting: Option<Waiting>,
     instance: InstanceId,
     end: CancellationToken,
@@ -56,13 +53,13 @@ struct Waiting {
     output: mpsc::Sender<pb::ConduitOutput>,
 }
 
-/// Takes a conduit that nobody waits for any more off the list.
+/// A guard that removes an exec stream from [`Conduits`] when the client drops its output.
 struct Forget {
     request_id: String,
     conduits: Conduits,
 }
 
-/// What the holder of a conduit's output waits for.
+/// The client's end of an exec stream: its output, and the signals that end it.
 struct Held {
     output: mpsc::Receiver<pb::ConduitOutput>,
     end: CancellationToken,
@@ -79,12 +76,12 @@ impl Conduits {
         Self { registry, open: Arc::default() }
     }
 
-    /// Whether the agent of an instance has its session here.
+    /// Returns whether the instance's agent is connected to this controller.
     pub fn reaches(&self, instance: InstanceId) -> bool {
         self.registry.get(instance).is_some()
     }
 
-    /// Asks the agent of an instance to open a conduit; what comes of it.
+    /// Requests an exec stream from an instance's agent, and returns the stream's output.
     pub fn open(
         &self,
         instance: InstanceId,
@@ -108,7 +105,7 @@ impl Conduits {
         }
         let forget = Forget { request_id, conduits: self.clone() };
         let message = pb::controller_message::Message::OpenConduit(request);
-        // A session whose queue is full is about to be ended for it; the caller asks again.
+        // If the session's queue is full, the session is about to be closed. The caller retries.
         let told = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
         told.map_err(|_| OpenError::NotHere)?;
         let session_end = entry.end;
@@ -117,7 +114,8 @@ impl Conduits {
         Ok(outputs.boxed())
     }
 
-    /// Ends a conduit, or all of a session: their ids are its own and, after a hyphen, a number. Whether there was one.
+    /// Ends the exec stream with this id, and all streams of the Session Manager session with this id, which are named
+    /// `ID-NUMBER`. Returns whether any existed.
     pub fn end(&self, request_id: &str) -> bool {
         let open = self.open.lock();
         let is_of_session = |id: &str| {
@@ -128,12 +126,13 @@ impl Conduits {
         found.map(|(_, open)| open.end.cancel()).count() > 0
     }
 
-    /// Ends all conduits to an instance.
+    /// Ends all exec streams to an instance.
     pub(super) fn end_of_instance(&self, instance: InstanceId) {
         self.open.lock().values().filter(|open| open.instance == instance).for_each(|open| open.end.cancel());
     }
 
-    /// Takes the call of an agent: what goes to it, and the work of passing on what comes from it until either side ends.
+    /// Attaches an agent's callback to its exec stream. Returns the input for the agent, and a future that forwards the
+    /// agent's output until either side ends.
     pub(super) async fn attach(
         &self,
         proven: Proven,
@@ -155,9 +154,9 @@ impl Conduits {
                     return;
                 }
                 next = tokio::select! {
-                    // Cancel-safe: a message that is half-read stays in the stream's buffer.
+                    // Cancel-safe: a partly read message stays in the stream's buffer.
                     message = outputs.message() => message.ok().flatten(),
-                    // Cancel-safe: it stays closed.
+                    // Cancel-safe: the channel stays closed.
                     () = output.closed() => return,
                 };
             }
@@ -169,18 +168,19 @@ impl Conduits {
 // === impl Held ===
 
 impl Held {
-    /// What comes next. The agent has to call first, and does so at once or not at all.
+    /// Returns the next output of the exec stream. The first call waits for the agent's callback, and fails if it does
+    /// not come within `CONDUIT_CALL_BACK`.
     async fn next(&mut self) -> Option<Result<pb::ConduitOutput, Status>> {
         if self.is_over {
             return None;
         }
         if !self.has_called {
             let called = tokio::select! {
-                // Cancel-safe: an output that was not taken stays in the channel.
+                // Cancel-safe: output that was not received stays in the channel.
                 first = self.output.recv() => Ok(first),
                 // Cancel-safe: the token stays cancelled.
                 () = self.session_end.cancelled() => Err("lost its session with this controller"),
-                // Not cancel-safe, and need not be: it ends here.
+                // Not cancel-safe, which is fine: this `select!` runs only once.
                 () = tokio::time::sleep(CONDUIT_CALL_BACK) => Err("did not open the stream in time"),
             };
             self.has_called = true;
@@ -193,7 +193,7 @@ impl Held {
             biased;
             // Cancel-safe: the token stays cancelled.
             () = self.end.cancelled() => Some(over("The session was terminated.")),
-            // Cancel-safe: an output that was not taken stays in the channel.
+            // Cancel-safe: output that was not received stays in the channel.
             next = self.output.recv() => next,
         };
         let next = next.ok_or_else(|| Status::unavailable("The connection to the task's agent was lost."));

@@ -1,4 +1,4 @@
-//! One session, from its hello to its end.
+//! The event loop of one agent session, from the agent's hello until the session ends.
 
 use super::manifest::{Sent, confirm_stops};
 use super::network::Told;
@@ -16,32 +16,32 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A message that cannot be handed over for this long ends the session: the agent does not read.
+/// The session ends if a message cannot be queued for this long, because the agent is not reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Heartbeats that may be missed in a row.
+/// The session ends after this many consecutive missed heartbeats.
 const MISSED_HEARTBEATS: u32 = 3;
 
-/// A timeout that is noticed this much too late shows that this controller was stalled, and may not have read the agent's
+/// If the heartbeat timeout fires later than this, the controller itself was stalled, and may not have read the agent's
 /// heartbeats yet. The agent then gets another interval, at most [`MISSED_HEARTBEATS`] times.
 const STALL: Duration = Duration::from_millis(100);
 
-/// A piece of names is queued only when fewer messages than this are waiting, which bounds the memory of a mass reconnect.
+/// A chunk of a DNS names update is queued only when fewer messages than this are waiting, which bounds memory use
+/// during a mass reconnect.
 const QUEUED_PIECES: usize = 2;
 
 type InFlight = BoxFuture<'static, (u64, Result<(), ProposeError>)>;
 
-/// Whose session it is.
+/// The identity of the agent that a session belongs to.
 pub(super) struct Place {
-    /// The region of the instance, unless it is the deployment's own.
+    /// The instance's region, or `None` for the home region.
     pub(super) region: Option<Region>,
-    /// The instance.
     pub(super) instance: InstanceId,
-    /// What the agent authenticated with.
+    /// The credential that the agent authenticated with.
     pub(super) credential: HostCredential,
 }
 
-/// The owner of one session's state.
+/// The state of one agent session, owned by the task that runs it.
 pub(super) struct Connection {
     sessions: Sessions,
     region: Option<Region>,
@@ -60,12 +60,12 @@ pub(super) struct Connection {
     health: Option<Checks>,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
-    /// Awaited while the network or the names may have changed.
+    /// The pending turn to send updates. It is set while the task network or the DNS names may have changed.
     turn: Option<Turn>,
     has_manifest: bool,
 }
 
-/// Why a session ends.
+/// The reason why a session ended, for the log.
 pub(super) type End = &'static str;
 
 // === impl Connection ===
@@ -109,7 +109,7 @@ impl Connection {
         self.sessions.view(self.region.as_ref())
     }
 
-    /// Runs the session; says why it ended.
+    /// Runs the session until it ends, and returns the reason.
     pub(super) async fn run(mut self, mut inbound: Streaming<pb::AgentMessage>, hello: pb::Hello) -> End {
         let greeted = self.greet(&hello).await;
         if let Err(end) = greeted {
@@ -124,23 +124,23 @@ impl Connection {
                 biased;
                 // Cancel-safe: a token stays cancelled.
                 () = self.end.cancelled() => Err("it was replaced by a newer session, or closed by this controller"),
-                // Cancel-safe: the future stays in `in_flight` and goes on where it was.
+                // Cancel-safe: the future stays in `in_flight` and resumes where it left off.
                 (sequence, result) = pending_or(&mut self.in_flight) => self.proposed(sequence, result).await,
-                // Cancel-safe: `notified` keeps a permit that was not consumed.
+                // Cancel-safe: `Notify` retains a permit that was not consumed.
                 () = self.manifest_changed.notified(), if self.has_manifest => self.send_difference().await,
-                // Cancel-safe: a version that was not seen stays unseen.
+                // Cancel-safe: `changed` marks a value as seen only when it completes.
                 Ok(()) = self.directory.changed() => self.send_directory().await,
-                // Cancel-safe: a version that was not seen stays unseen.
+                // Cancel-safe: `changed` marks a value as seen only when it completes.
                 Ok(()) = self.fleet.changed(), if self.turn.is_none() => {
                     self.turn = Some(self.sessions.turns.request());
                     Ok(())
                 }
-                // Cancel-safe: a version that was not seen stays unseen.
+                // Cancel-safe: `changed` marks a value as seen only when it completes.
                 Ok(()) = self.names.changed(), if self.turn.is_none() => {
                     self.turn = Some(self.sessions.turns.request());
                     Ok(())
                 }
-                // Cancel-safe: it stays in `turn`.
+                // Cancel-safe: the future stays in `turn`.
                 _ = pending_or(&mut self.turn) => self.send_updates().await,
                 // Cancel-safe: a message that was not returned stays in the stream.
                 message = inbound.message() => {
@@ -151,7 +151,7 @@ impl Connection {
                         Err(_) => Err("the connection was lost"),
                     }
                 }
-                // Cancel-safe: the moment is kept outside.
+                // Cancel-safe: the deadline is computed outside the `select!`.
                 () = tokio::time::sleep_until(silence) => {
                     let late = silence.elapsed();
                     if late > STALL && stalls < MISSED_HEARTBEATS {
@@ -195,7 +195,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends what has changed of the network and the names. The first manifest follows them, because its tasks need both.
+    /// Sends the changes to the task network and the DNS names. The first manifest is sent after them, because its
+    /// tasks need both.
     async fn send_updates(&mut self) -> Result<(), End> {
         self.turn = None;
         self.send_network().await?;
@@ -222,7 +223,8 @@ impl Connection {
                 Ok(())
             }
             Some(Message::Heartbeat(_)) => {
-                // An agent reports a failed check before its first heartbeat.
+                // An agent reports failed health checks before its first heartbeat, so no report by now means that it
+                // is healthy.
                 self.health.get_or_insert_default();
                 if let Some(candidates) = self.deferred.pending.clone() {
                     self.confirm(&candidates).await?;
@@ -242,16 +244,16 @@ impl Connection {
                 Err("the agent shut down")
             }
             Some(Message::Hello(_)) => Err("the agent sent a second hello"),
-            // A newer agent may say what this controller does not know.
+            // Ignore unknown message types, which a newer agent may send.
             None => Ok(()),
         }
     }
 
-    /// Lets everybody know that nothing new can run there for now.
+    /// Records in the state that the agent has ended, so that no new tasks are placed on its instance for now.
     async fn note_end(&mut self) {
         let command = self.view().addressed(Command::EndAgent(self.instance));
         if let Err(error) = self.sessions.proposer.propose(command).await {
-            // It is noticed a few seconds later, by its silence.
+            // The leader still notices a few seconds later, from the missing heartbeats.
             tracing::debug!(container_instance = %self.instance, %error, "cannot record an agent's shutdown");
         }
     }
@@ -260,7 +262,7 @@ impl Connection {
         match reply.verdict() {
             pb::manifest_reply::Verdict::Gap => self.send_whole().await,
             pb::manifest_reply::Verdict::Refused => {
-                // The next change brings another one.
+                // No retry is needed: the next change sends a new manifest.
                 tracing::info!(
                     container_instance = %self.instance,
                     generation = reply.generation,
@@ -274,7 +276,7 @@ impl Connection {
     }
 
     async fn confirm(&mut self, candidates: &pb::StopCandidates) -> Result<(), End> {
-        // Only a state that is proven current may say that something is not wanted.
+        // Confirm stops only after a linearizable read. A stale view could lack a task that should run.
         let Ok(view) = self.sessions.consensus.linearize().await else { return Ok(()) };
         let view = view.in_region(self.region.as_ref());
         self.deferred.pending = None;
@@ -292,14 +294,14 @@ impl Connection {
         }
     }
 
-    /// Grants a lease if the current state has the instance connected. See `berth_model::lease`.
+    /// Grants a lease if a linearizable read shows the instance as connected. See `berth_model::lease`.
     async fn renew(&mut self, lease: pb::Lease) -> Result<(), End> {
         let current = tokio::time::timeout(HEARTBEAT_INTERVAL, self.sessions.consensus.linearize()).await;
         let Ok(Ok(view)) = current else { return Ok(()) };
         if !view.in_region(self.region.as_ref()).instance(self.instance).is_some_and(|it| it.connected) {
             return Ok(());
         }
-        // The agent must first learn which of its tasks were replaced.
+        // Before its lease is renewed, the agent must learn which of its tasks were replaced.
         self.send_difference().await?;
         self.send(controller_message::Message::Lease(lease)).await
     }
@@ -354,7 +356,8 @@ impl Connection {
         }
     }
 
-    /// Records the agent's health checks if the state has other results and all controllers support the command.
+    /// Proposes the agent's health check results if they differ from the stored results and all controllers support the
+    /// command.
     fn propose_health(&mut self) {
         let Some(checks) = self.health.filter(|_| self.in_flight.is_none()) else { return };
         let (view, command) = (self.view(), Command::SetInstanceHealth(self.instance, checks));
@@ -392,7 +395,7 @@ impl Connection {
                 self.send(controller_message::Message::ReportsAck(pb::ReportsAck { sequence })).await
             }
             Ok(()) => Ok(()),
-            // Not acknowledged, so the agent sends it again, here or to another controller.
+            // The reports are not acknowledged, so the agent resends them to this or another controller.
             Err(error) => {
                 tracing::info!(
                     container_instance = %self.instance,
@@ -404,7 +407,8 @@ impl Connection {
         }
     }
 
-    /// Checked for every message in either direction, so a revocation ends the session within one heartbeat.
+    /// Ends the session if its credential is no longer valid. Called for every message in either direction, so a
+    /// revocation takes effect within one heartbeat.
     async fn check_credential(&mut self) -> Result<(), End> {
         let whole = self.sessions.consensus.view();
         if self.credential.check_instance(self.instance, &whole).is_ok() {
@@ -427,7 +431,7 @@ impl Connection {
     }
 }
 
-/// The result of a future; never, if there is none.
+/// Awaits `future`, or stays pending forever if it is `None`.
 async fn pending_or<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,

@@ -1,4 +1,4 @@
-//! What an agent's credential allows it to claim in its hello.
+//! Checks the claims in an agent's hello against the agent's credential.
 
 use berth_model::core::id::InstanceId;
 use berth_model::host::validate;
@@ -12,7 +12,8 @@ use crate::keyring::HostCredential;
 // === impl Sessions ===
 
 impl Sessions {
-    /// Checks that the instance belongs to the credential. A joined host becomes its owner, and registers under its own name.
+    /// Checks that the credential may act for the instance in the hello. A joined host becomes the instance's owner,
+    /// and registers under its own name.
     pub(super) async fn admit(
         &self,
         credential: &HostCredential,
@@ -33,8 +34,8 @@ impl Sessions {
     }
 }
 
-/// The volume copies that an agent may claim. A joined host cannot take a volume from another host, unless the state may be
-/// outdated because it was restored.
+/// Returns the volume copies that an agent may claim. A joined host cannot take a volume from another host, unless the
+/// state was restored from a backup and may be outdated.
 pub(super) fn credible_copies(
     instance: InstanceId,
     copies: &[pb::PersistentVolume],

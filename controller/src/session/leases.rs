@@ -1,10 +1,12 @@
-//! Which instances somebody vouched for lately. Held by every controller, believed only on the leader.
+//! Liveness leases: when a controller last reported a session for each instance. Every controller has them, but only
+//! the leader's are used.
 //!
-//! In memory and in monotonic time: liveness never enters the log. After a change of leader every lease starts anew,
-//! because the new leader has heard of nobody yet.
+//! They are held in memory and use monotonic time: liveness never enters the Raft log. After a leader change every
+//! lease restarts, because the new leader has received no reports yet.
 //!
-//! Silence counts only while it can be the instance's fault. The clock stops while this controller is stalled, and leases are
-//! extended while silent instances keep returning: then the rest are probably waiting for an overloaded controller.
+//! Silence counts only while it can be the instance's fault. The clock stops while this controller is stalled. Leases
+//! are extended while silent instances keep reconnecting, because the rest are then probably waiting for an overloaded
+//! controller.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,32 +17,34 @@ use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A leader uses the leases every second. Of a longer pause than this, the rest does not count as silence.
+/// The most that the lease clock advances in one step. A leader uses the leases every second, so any longer gap is a
+/// stall and does not count as silence.
 const LONGEST_STEP: Duration = Duration::from_secs(2);
 
-/// This many silent instances that return within [`RECOVERY_WINDOW`] extend the leases of the others.
+/// If this many silent instances reconnect within [`RECOVERY_WINDOW`], the leases of the other silent instances are
+/// extended.
 const RECOVERY_INSTANCES: usize = 5;
 const RECOVERY_WINDOW: Duration = Duration::from_secs(5);
 
-/// No lease is extended beyond this silence, so that instances that come and go cannot hide a lost one.
+/// Leases are not extended beyond this much silence, so that flapping instances cannot hide a lost one.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Cheap to clone; all clones share the leases.
+/// The liveness leases of all instances. Cheap to clone; clones share the leases.
 #[derive(Clone, Debug)]
 pub struct Leases(Arc<Mutex<Inner>>);
 
-/// Times are on a clock that starts with the leases and does not count stalls.
+/// The lease table. Its durations are times on the lease clock, which starts at zero and excludes controller stalls.
 #[derive(Debug)]
 struct Inner {
     now: Duration,
-    /// When that clock was last advanced.
+    /// When the lease clock, `now`, was last advanced.
     advanced_at: Instant,
     heard: BTreeMap<InstanceId, Duration>,
-    /// The instances that were found silent and have not returned.
+    /// The instances that were found silent and have not reconnected.
     suspects: BTreeSet<InstanceId>,
-    /// When the last few of them returned.
+    /// The times at which the last few silent instances reconnected.
     returns: VecDeque<Duration>,
-    /// When many were last returning.
+    /// The last time at which [`RECOVERY_INSTANCES`] silent instances had reconnected within [`RECOVERY_WINDOW`].
     recovering_at: Option<Duration>,
 }
 
@@ -83,12 +87,12 @@ impl Default for Leases {
 }
 
 impl Leases {
-    /// Starts every lease anew.
+    /// Restarts every lease.
     pub fn reset(&self) {
         *self.0.lock() = Inner::new();
     }
 
-    /// Some controller holds the sessions of these instances at this moment.
+    /// Renews the leases of these instances, whose agents are connected to some controller right now.
     pub fn vouch(&self, instances: impl IntoIterator<Item = InstanceId>) {
         let mut leases = self.0.lock();
         let now = leases.advance();
@@ -100,10 +104,10 @@ impl Leases {
         }
     }
 
-    /// For each instance that counts as connected and that nobody vouched for within `window`: for how long nobody has.
+    /// Returns each connected instance whose lease was not renewed within `window`, with the length of its silence.
     ///
-    /// One that was vouched for a moment ago is not silent: a planner that took it for that would see every instance
-    /// silent all the time, and never declare one lost.
+    /// Recently renewed instances are left out. Otherwise the planner would see every instance as silent all the time,
+    /// and would never declare one lost.
     pub fn silent(&self, state: &State, window: Duration) -> BTreeMap<InstanceId, Duration> {
         let mut leases = self.0.lock();
         let now = leases.advance();
@@ -122,14 +126,15 @@ impl Leases {
         silent
     }
 
-    /// Keeps nothing of instances that no region has.
+    /// Drops the leases of instances that no longer exist in any region.
     pub fn forget_unknown(&self, state: &Installation) {
         let mut leases = self.0.lock();
         leases.heard.retain(|id, _| state.region_of_instance(*id).is_some());
         leases.suspects.retain(|id| state.region_of_instance(*id).is_some());
     }
 
-    /// Instances that count as lost, or without an agent, and that somebody vouched for within `window`.
+    /// Returns the instances that are recorded as lost or without an agent, but whose lease was renewed within
+    /// `window`.
     pub fn returned(&self, state: &State, window: Duration) -> Vec<InstanceId> {
         let mut leases = self.0.lock();
         let now = leases.advance();

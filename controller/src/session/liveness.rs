@@ -1,9 +1,11 @@
-//! Telling the leader, every second, whose agents and proxies are connected here. The call carries nothing else.
+//! Reports to the leader, every second, which agents and proxies are connected to this controller. The call carries
+//! nothing else.
 //!
-//! A controller that cannot tell the leader is of no use to its agents: their instances would be declared lost while
-//! they think all is well. It lets them go, and they find another.
+//! If a controller cannot reach the leader, its agents' instances would be declared lost although the agents are
+//! connected. So it disconnects them, and they connect to another controller.
 //!
-//! Elections that produce a leader in time disconnect nobody. They affect every controller alike, and reconnects would add load.
+//! An election that produces a leader in time disconnects no agents. It affects every controller alike, and reconnects
+//! would add load.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,13 +18,14 @@ use super::leases::Leases;
 use crate::raft::Leadership;
 use crate::traffic::{Heard, Proxies};
 
-/// How often. Three reports fit well into the shortest time after which an instance may be declared lost.
+/// The interval between liveness reports. Three reports fit easily into the shortest time after which an instance may
+/// be declared lost.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reports in a row that may fail before the agents are let go.
+/// After this many consecutive failed liveness reports, the controller disconnects its agents.
 const FAILURES: u32 = 4;
 
-/// Reports that have failed in a row.
+/// The count of consecutive failed liveness reports.
 #[derive(Default)]
 struct Failures {
     count: u32,
@@ -30,7 +33,7 @@ struct Failures {
     term: u64,
 }
 
-/// Reports until `sessions` end. On the leader itself it vouches without the detour.
+/// Sends a liveness report every second, until cancelled. The leader renews the leases directly, without an RPC.
 pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, heard: Heard) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -60,7 +63,8 @@ async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&P
     if leader.id == sessions.consensus.id() {
         leases.vouch(live);
         heard.vouch(proxies.live());
-        // A leader without a quorum still takes itself for the leader: it cannot hear of its successor.
+        // A leader that has lost its quorum still appears as `leader`, because it cannot learn of its successor. So
+        // check `is_leader`.
         return sessions.consensus.leadership().borrow().is_leader;
     }
     let request = ReportSessionsRequest {
@@ -77,7 +81,8 @@ async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&P
 // === impl Failures ===
 
 impl Failures {
-    /// Returns whether this controller is cut off. A new leader starts all leases anew, so it also starts the count anew.
+    /// Records the result of a report, and returns whether this controller is cut off. A new leader restarts all
+    /// leases, so it also resets the failure count.
     fn record(&mut self, has_succeeded: bool, leadership: &Leadership) -> bool {
         let has_new_leader = leadership.leader.is_some() && leadership.term != self.term;
         if has_new_leader {
@@ -93,7 +98,7 @@ mod tests {
     use super::*;
     use crate::raft::Leader;
 
-    /// Whether the controller is cut off after a failed report in each of these terms, with or without a leader.
+    /// Returns whether the controller is cut off after one failed report for each `(term, has_leader)` pair.
     fn is_cut_off(terms: &[(u64, bool)]) -> bool {
         let mut failures = Failures { count: 0, term: 1 };
         let fail = |_, (term, has_leader): &(u64, bool)| {

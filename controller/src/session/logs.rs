@@ -1,7 +1,8 @@
-//! Log streams: a caller asks for a task's output, the agent that runs it is told, and pushes it here.
+//! Log streams from agents. When a client requests a task's output, the controller notifies the task's agent, which
+//! pushes the output to this controller.
 //!
-//! A request is known by a random id. Whoever asked holds the receiving end; when it goes away the agent is told to
-//! stop, and what still arrives is dropped.
+//! Each request has a random id. The client holds the receiving end. When it is dropped, the controller sends
+//! `CloseLogs` to the agent and discards any further chunks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +19,16 @@ use tonic::Status;
 use super::registry::Registry;
 use crate::limits::{LOG_CHUNKS_IN_FLIGHT, LOG_STREAMS};
 
-/// Why there is no stream.
+/// Why a log stream could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The agent's session is not here.
     #[error("the instance's agent is not connected to this controller")]
     NotHere,
-    /// As many as there may be are open.
     #[error("the limit of {LOG_STREAMS} open log streams is reached")]
     TooMany,
 }
 
-/// The log streams through this controller. Cheap to clone.
+/// The open log streams from the agents that are connected to this controller. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Logs {
     registry: Registry,
@@ -37,7 +36,7 @@ pub struct Logs {
     waiting: Arc<Mutex<BTreeMap<String, mpsc::Sender<pb::LogChunk>>>>,
 }
 
-/// The agent's session ended before the log did.
+/// The error when the agent's session ends before its log stream does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the instance's agent disconnected from this controller")]
 pub struct SessionEnded;
@@ -46,7 +45,7 @@ pub struct SessionEnded;
 #[derive(Debug)]
 pub struct LogStream {
     chunks: mpsc::Receiver<pb::LogChunk>,
-    /// Of the agent's session, without which nobody sends anything.
+    /// Cancelled when the agent's session ends, after which no more chunks are expected.
     session_end: CancellationToken,
     is_over: bool,
     request_id: String,
@@ -61,7 +60,7 @@ impl Logs {
         Self { registry, entropy, waiting: Arc::default() }
     }
 
-    /// Asks the agent of an instance for the output of a task. The request's id is made here.
+    /// Requests a task's output from an instance's agent. Assigns the request's id.
     pub fn open(&self, instance: InstanceId, request: pb::OpenLogs) -> Result<LogStream, OpenError> {
         let entry = self.registry.get(instance).ok_or(OpenError::NotHere)?;
         let request_id = format!("{:032x}", self.entropy.u128());
@@ -84,12 +83,12 @@ impl Logs {
         let open = pb::OpenLogs { request_id, ..request };
         let message =
             pb::ControllerMessage { message: Some(pb::controller_message::Message::OpenLogs(open)) };
-        // A session whose queue is full is about to be ended for it; the caller asks again.
+        // If the session's queue is full, the session is about to be closed. The caller retries.
         entry.outbound.try_send(message).map_err(|_| OpenError::NotHere)?;
         Ok(stream)
     }
 
-    /// Takes what an agent pushes to whoever asked for it, until either of them ends.
+    /// Forwards the chunks that an agent pushes to the client that requested them, until either side ends.
     pub(super) async fn receive(
         &self,
         mut chunks: impl Stream<Item = Result<pb::LogChunk, Status>> + Unpin,
@@ -102,7 +101,7 @@ impl Logs {
         result
     }
 
-    /// No more chunks come for a request.
+    /// Closes a request's channel, which ends its log stream.
     fn finish(&self, request_id: &str) {
         self.waiting.lock().remove(request_id);
     }
@@ -127,17 +126,17 @@ async fn pass_on(
 // === impl LogStream ===
 
 impl LogStream {
-    /// The next chunk; none at the end.
+    /// Returns the next chunk, or `None` at the end of the log.
     ///
     /// # Errors
-    /// Once, when the agent's session ends before the log does.
+    /// Returns [`SessionEnded`] once if the agent's session ends before the log does.
     pub async fn next(&mut self) -> Option<Result<pb::LogChunk, SessionEnded>> {
         if self.is_over {
             return None;
         }
         let next = tokio::select! {
             biased;
-            // Cancel-safe: a chunk that was not taken stays in the channel.
+            // Cancel-safe: a chunk that was not received stays in the channel.
             chunk = self.chunks.recv() => chunk.map(Ok),
             // Cancel-safe: the token stays cancelled.
             () = self.session_end.cancelled() => Some(Err(SessionEnded)),
@@ -154,7 +153,7 @@ impl Drop for LogStream {
             let close = pb::CloseLogs { request_id: self.request_id.clone() };
             let message =
                 pb::ControllerMessage { message: Some(pb::controller_message::Message::CloseLogs(close)) };
-            // Not delivered: the agent's push ends by itself, because nobody takes its chunks.
+            // If `CloseLogs` is lost, the agent's push still ends, because its chunks have no receiver.
             drop(entry.outbound.try_send(message));
         }
     }

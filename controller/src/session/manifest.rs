@@ -1,5 +1,5 @@
-//! What an agent should run, computed from the local replica: any controller comes to the same manifest for the same
-//! revision.
+//! Computes an agent's manifest, the tasks that it should run, from the local replica. Every controller computes the
+//! same manifest for the same revision.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use berth_model::servicediscovery::view::{connect, instances};
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
-/// What one session has sent so far, so that the next message can be a difference.
+/// The manifest that a session has sent so far, so that the next message can be a delta.
 #[derive(Debug, Default)]
 pub(super) struct Sent {
     generation: Generation,
@@ -22,7 +22,7 @@ pub(super) struct Sent {
 // === impl Sent ===
 
 impl Sent {
-    /// The whole desired set of the instance as it is in this state.
+    /// Returns the instance's full manifest in `state`, and records it as sent.
     pub(super) fn whole(&mut self, state: &State, instance: InstanceId) -> pb::Manifest {
         self.generation = generation(state, instance);
         self.tasks = desired(state, instance);
@@ -36,7 +36,7 @@ impl Sent {
         }
     }
 
-    /// The difference to what was sent before; none when nothing is newer.
+    /// Returns the changes since the last manifest that was sent, or `None` if there is no newer generation.
     pub(super) fn difference(&mut self, state: &State, instance: InstanceId) -> Option<pb::ManifestDelta> {
         let generation = generation(state, instance);
         if generation <= self.generation {
@@ -66,7 +66,8 @@ impl Sent {
     }
 }
 
-/// Those of the candidates that this state says are not to run, if it is the state that the agent acted on.
+/// Confirms the stop candidates that are not on the instance's manifest. Returns `None` if the agent chose them from a
+/// different manifest generation.
 pub(super) fn confirm_stops(
     state: &State,
     instance: InstanceId,
@@ -83,7 +84,7 @@ pub(super) fn confirm_stops(
     })
 }
 
-/// The generation of an instance's manifest; 0 for an instance that is not known.
+/// Returns the generation of an instance's manifest, or 0 for an unknown instance.
 pub(super) fn generation(state: &State, instance: InstanceId) -> Generation {
     state.instance(instance).map_or(0, |instance| instance.manifest_generation)
 }
@@ -139,13 +140,13 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     }
 }
 
-/// The groups that a task is in, and those that let in who comes through proxies.
+/// Returns a task's security groups, and the groups that admit proxies to its ports.
 fn groups(state: &State, task: &Task, network: &Membership) -> Vec<String> {
     let ports = connect::proxy_groups(state, task);
     network.security_groups.iter().cloned().chain(ports).collect()
 }
 
-/// The same image by its digest instead of by a tag, which may mean another one by now.
+/// Replaces an image reference's tag with `digest`, because the tag may since have moved to another image.
 fn pinned(image: &str, digest: &str) -> String {
     let name = image.split('@').next().unwrap_or(image);
     // A colon before the last slash belongs to the port of the registry.

@@ -1,4 +1,5 @@
-//! DNS names: followed once for all sessions of this controller, each of which sends its agent what it lacks.
+//! DNS names for agents. They are computed once per controller, and each session sends its agent the parts that the
+//! agent lacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,24 +14,24 @@ use tokio::time::sleep;
 use super::Sessions;
 use crate::limits::NETWORK_PAUSE;
 
-/// The names of each region; `None` is the deployment's own. A region is missing until its names are computed.
+/// The DNS names of each region, where `None` is the home region. A region is missing until its names are computed.
 pub(super) type All = Arc<BTreeMap<Option<Region>, Table>>;
 
-/// What one session's agent has of the names.
+/// Which DNS names a session's agent already has.
 #[derive(Default)]
 pub(super) enum Told {
-    /// It has no resolver.
+    /// The agent has no resolver, and needs no names.
     #[default]
     Uninterested,
-    /// It has the parts with these digests, from earlier sessions.
+    /// The agent has the parts with these digests, from earlier sessions.
     Resuming(BTreeMap<u32, u64>),
-    /// It has this version.
+    /// The agent has this version of the names.
     Following(Table),
-    /// It is too old to resume, and has this version if any.
+    /// The agent's version is too old to support resuming. Holds the names that were last sent to it, if any.
     Legacy(Option<Table>),
 }
 
-/// What to send to an agent.
+/// An update of DNS names to send to an agent.
 pub(super) enum News {
     Pieces(Update),
     Legacy(Box<pb::Names>),
@@ -41,7 +42,7 @@ type Followers = BTreeMap<Option<Region>, Follower>;
 // === impl Told ===
 
 impl Told {
-    /// What an agent says of itself.
+    /// Returns the initial state, from the capabilities and digests in the agent's hello.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
         match &hello.resume {
             _ if !hello.takes_names => Self::Uninterested,
@@ -50,7 +51,7 @@ impl Told {
         }
     }
 
-    /// What the session sends now, if anything.
+    /// Returns the update that the agent needs, or `None` if there is nothing to send.
     pub(super) fn news(&mut self, all: &All, region: Option<&Region>) -> Option<News> {
         let now = all.get(&region.cloned())?;
         let (news, told) = match self {
@@ -70,7 +71,8 @@ impl Told {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Keeps the names that sessions send up to date until the feed ends. Load balancers have theirs in `domain`.
+    /// Keeps the DNS names that sessions send up to date, until the feed ends. Load balancers get their names under
+    /// `domain`.
     pub async fn follow_names(self, domain: String) {
         let (mut views, mut followers) = (self.consensus.feed().views(), Followers::new());
         loop {
@@ -89,7 +91,7 @@ impl Sessions {
         }
     }
 
-    /// Returns whether any name has changed.
+    /// Publishes the computed names to the sessions, and returns whether any name has changed.
     fn publish_names(&self, followers: &Followers) -> bool {
         let all = followers.iter().map(|(region, follower)| (region.clone(), follower.table().clone()));
         let all: All = Arc::new(all.collect());

@@ -1,5 +1,5 @@
-//! Where tasks with addresses of their own are, and who may talk to whom: followed once for all sessions of this
-//! controller, each of which tells its agent what that needs of it.
+//! The task network: the locations of tasks that have their own IP addresses, and the rules for traffic between them.
+//! It is computed once per controller, and each session sends its agent the part that the agent needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +14,25 @@ use super::Sessions;
 use crate::feed::{Changes, Ended, Event, Feed, Subscription};
 use crate::limits::NETWORK_PAUSE;
 
-/// What one session said of the network.
+/// The task network state that a session has sent to its agent, and the agent's capabilities.
 #[derive(Default)]
 pub(super) struct Told {
-    /// The last of it.
+    /// The last version of the network that was sent.
     last: Option<Arc<Fleet>>,
-    /// The agent understands what changed since; every other hears everything again.
+    /// Whether the agent understands deltas. Otherwise every update contains the whole network.
     takes_deltas: bool,
-    /// The agent has no use for it.
+    /// Whether the agent does not use the task network, and so is sent nothing.
     is_ignored: bool,
-    /// The agent can resume, so it is sent digests.
+    /// Whether the agent can resume, and so is sent digests.
     takes_digests: bool,
-    /// The digests in its hello, until it was sent what differs from them.
+    /// The digests from the agent's hello. `None` once the parts that differ have been sent.
     resumed: Option<BTreeMap<String, u64>>,
 }
 
 // === impl Told ===
 
 impl Told {
-    /// Nothing yet, to an agent that says this of itself.
+    /// Returns the initial state, from the capabilities and digests in the agent's hello.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
         Self {
             last: None,
@@ -43,7 +43,7 @@ impl Told {
         }
     }
 
-    /// What the session says now that the network is so, if anything.
+    /// Returns the message that brings the agent up to date with `fleet`, or `None` if there is nothing to send.
     pub(super) fn news(
         &mut self,
         fleet: Arc<Fleet>,
@@ -84,7 +84,7 @@ impl Told {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Keeps what sessions send of the network up to date until the feed ends.
+    /// Keeps the task network that sessions send up to date, until the feed ends.
     pub async fn follow_network(self, feed: Feed) {
         let (view, mut changes) = feed.subscribe();
         let mut fleet = Fleet::of(&view, self.addressing);
@@ -94,7 +94,7 @@ impl Sessions {
             if !follow(&mut fleet, &feed, event) {
                 continue;
             }
-            // Changes come in bursts: agents hear of each burst once.
+            // Changes come in bursts, so batch each burst into one update.
             let is_over = gather(&mut fleet, &feed, &mut changes, not_before).await;
             not_before = Instant::now() + self.broadcast_pause();
             self.fleet.send_replace(Arc::new(fleet.clone()));
@@ -105,11 +105,11 @@ impl Sessions {
     }
 }
 
-/// Follows what else comes until a pause is over, or the feed: then it is true.
+/// Applies further changes to `fleet` until the batching pause is over. Returns `true` if the feed has ended.
 async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription, not_before: Instant) -> bool {
     let pause = not_before.max(Instant::now() + NETWORK_PAUSE);
     while Instant::now() < pause {
-        // Cancel-safe: what was not returned stays in the subscription.
+        // Cancel-safe: an event that was not returned stays in the subscription.
         match tokio::time::timeout_at(pause, changes.next()).await {
             Ok(Ok(event)) => {
                 follow(fleet, feed, event);
@@ -121,7 +121,7 @@ async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription, not_
     false
 }
 
-/// Whether it matters.
+/// Applies a feed event to `fleet`, and returns whether it affected the task network.
 fn follow(fleet: &mut Fleet, feed: &Feed, event: Event) -> bool {
     match event {
         Event::Changed(Changes { revision, region, changes }) => {

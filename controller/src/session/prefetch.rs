@@ -1,8 +1,9 @@
-//! Tells agents which images a deployment is about to need.
+//! Sends agents hints about the images that a deployment is about to need.
 //!
-//! Not at once: most tasks are placed within a moment, and whoever has one pulls without being told. What remains are the
-//! tasks that come as others are healthy, and wait for a hook or for room. Every controller tells the agents it has, once
-//! for each deployment. Nothing depends on it: what is lost with a session is pulled when the task comes.
+//! Hints are delayed, because most tasks are placed within a moment, and their hosts pull the images anyway. Hints help
+//! the remaining tasks, which wait for other tasks to become healthy, for a hook or for capacity. Every controller
+//! notifies its own agents, once per deployment. Hints are only an optimisation: if one is lost, the image is pulled
+//! when the task arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,22 +18,22 @@ use tokio::time::Instant;
 use super::registry::Registry;
 use crate::limits::{PREFETCH_PAUSE, PREFETCHES_REMEMBERED};
 
-/// A service, in its region.
+/// Identifies a service by its region and its key.
 pub(super) type Key = (Option<Region>, ServiceKey);
 
-/// The deployments that agents are told of.
+/// The queue of deployments for which agents get prefetch hints.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
-    /// The newest of each service.
+    /// The newest deployment of each service for which a hint was scheduled.
     seen: BTreeMap<Key, DeploymentId>,
-    /// Those to be told of, and when: the earliest first.
+    /// The services with a scheduled hint, and when it is due, earliest first.
     due: VecDeque<(Instant, Key)>,
 }
 
 // === impl Hints ===
 
 impl Hints {
-    /// A service changed: if that began a deployment, its time comes.
+    /// Schedules a hint if the changed service has started a new deployment.
     pub(super) fn notice(&mut self, view: &State, service: &ServiceKey) {
         let primary = view.service(service).and_then(|service| service.primary());
         let Some(primary) = primary.filter(|primary| primary.rollout == Rollout::InProgress) else { return };
@@ -47,7 +48,8 @@ impl Hints {
         self.due.push_back((Instant::now() + PREFETCH_PAUSE, key));
     }
 
-    /// The next service whose time has come. Cancel-safe: until then it stays where it is.
+    /// Waits until the next hint is due, and returns its service. Cancel-safe: the hint stays queued until it is
+    /// returned.
     pub(super) async fn next(&mut self) -> Key {
         if let Some((at, _)) = self.due.front() {
             tokio::time::sleep_until(*at).await;
@@ -59,7 +61,7 @@ impl Hints {
     }
 }
 
-/// Tells those agents of this controller that may get tasks of the service without having one.
+/// Sends a prefetch hint to the connected agents that may get a task of the service but do not have one yet.
 pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     let Some(found) = view.service(service).and_then(|service| prefetch(view, service)) else { return };
     let (builtin_images, images) = found.images.into_iter().partition(|image| resolve(image, view).is_some());
@@ -67,12 +69,13 @@ pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     for id in found.instances {
         let Some(entry) = registry.get(id) else { continue };
         let mut wanted = wanted.clone();
-        // A Fargate host of another cluster may read a repository only once it has the task.
+        // A Fargate host of another cluster may not read a built-in repository until the task is placed on it, so omit
+        // those images.
         if view.instance(id).is_none_or(|instance| instance.cluster != service.cluster) {
             wanted.builtin_images.clear();
         }
         let message = pb::controller_message::Message::Prefetch(wanted);
-        // An agent that does not read has more urgent things to hear.
+        // Drop the hint if the queue is full: a slow agent has more urgent messages to read.
         let _ = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
     }
 }

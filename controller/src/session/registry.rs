@@ -1,4 +1,5 @@
-//! The sessions that this controller holds: at most one for each instance, the newest winning.
+//! The registry of this controller's agent sessions. Each instance has at most one, and a new session replaces the old
+//! one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,32 +10,33 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Cheap to clone; all clones see the same sessions.
+/// This controller's agent sessions, by instance. Cheap to clone; clones share the sessions.
 #[derive(Clone, Debug, Default)]
 pub struct Registry(Arc<Mutex<BTreeMap<InstanceId, Entry>>>);
 
-/// What others may do with a session.
+/// The handles through which other tasks control a session and send messages to its agent.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    /// Ends the session.
+    /// Cancelling this token ends the session.
     pub(super) end: CancellationToken,
-    /// Says that the manifest of its instance is another.
+    /// Notified when the instance's manifest has changed.
     pub(super) manifest_changed: Arc<Notify>,
-    /// Messages for its agent. Full means that the agent does not read: the message is dropped by whoever may drop it.
+    /// The queue of messages to the agent. A full queue means that the agent is not reading, and senders of optional
+    /// messages then drop them.
     pub(super) outbound: mpsc::Sender<pb::ControllerMessage>,
 }
 
 // === impl Registry ===
 
 impl Registry {
-    /// Takes in a session, and ends the one that the instance had before.
+    /// Adds a session, and ends the instance's previous session.
     pub(super) fn insert(&self, instance: InstanceId, entry: Entry) {
         if let Some(before) = self.0.lock().insert(instance, entry) {
             before.end.cancel();
         }
     }
 
-    /// Takes a session out, unless a newer one stands in its place.
+    /// Removes a session, unless a newer session has replaced it.
     pub(super) fn remove(&self, instance: InstanceId, end: &CancellationToken) {
         let mut sessions = self.0.lock();
         if sessions.get(&instance).is_some_and(|entry| entry.end == *end) {
@@ -46,17 +48,16 @@ impl Registry {
         self.0.lock().get(&instance).cloned()
     }
 
-    /// The instances whose agents have a session here.
+    /// Returns the instances whose agents are connected to this controller.
     pub fn live(&self) -> Vec<InstanceId> {
         self.0.lock().keys().copied().collect()
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions.
     pub fn len(&self) -> usize {
         self.0.lock().len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
@@ -73,7 +74,7 @@ impl Registry {
         }
     }
 
-    /// Ends every session: the agents go to other controllers.
+    /// Ends every session, so that the agents reconnect to other controllers.
     pub(super) fn end_all(&self) {
         for entry in self.0.lock().values() {
             entry.end.cancel();

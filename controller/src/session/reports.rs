@@ -1,7 +1,7 @@
-//! What an agent reported, on its way into the log.
+//! Batches an agent's task reports and proposes them to the Raft log.
 //!
-//! While one proposal is under way the next reports gather, the newest of each task replacing older ones. A busy
-//! instance thus costs few log entries, and a slow log slows nobody but the acknowledgement.
+//! While one proposal is in flight, further reports accumulate, and only the newest report of each task is retained. A
+//! busy instance thus needs few log entries, and a slow log delays only the acknowledgement.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,24 @@ use berth_proto::agent::v1 as pb;
 use crate::limits::REPORTS_PER_COMMAND;
 use crate::proposer::{ProposeError, Proposer};
 
-/// Reports not yet proposed, and the sequence up to which the agent will be acknowledged with them.
+/// The task reports that are not proposed yet, and the sequence number to acknowledge once they are committed.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
     tasks: BTreeMap<TaskId, TaskReport>,
     sequence: u64,
 }
 
-/// A proposal and what to tell the agent once it is applied.
+/// A command with task reports, and the acknowledgement to send to the agent once it is applied.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The command; none when there was nothing new to say.
+    /// The command to propose, or `None` if the reports contain nothing new.
     pub(super) command: Option<Command>,
-    /// Everything up to here is in it.
+    /// The sequence number up to which the agent's reports can be acknowledged, or 0 for no acknowledgement.
     pub(super) sequence: u64,
 }
 
-/// Proposes reports. A change of leader leaves the outcome unknown, and would end the session of every busy host at once.
-/// Reports have versions, so they are safely proposed a second time.
+/// Proposes task reports, and retries once if the outcome is unknown. Otherwise a leader change would end the sessions
+/// of all busy hosts at once. Reports have versions, so proposing them twice is safe.
 pub(super) async fn commit(proposer: &Proposer, reports: Command) -> Result<(), ProposeError> {
     match proposer.propose(reports.clone()).await {
         Err(ProposeError::Unknown) => proposer.propose(reports).await.map(drop),
@@ -43,10 +43,10 @@ pub(super) async fn commit(proposer: &Proposer, reports: Command) -> Result<(), 
 // === impl Gathering ===
 
 impl Gathering {
-    /// Adds reports of one message. Those that cannot be read are refused one by one, with the reason.
+    /// Adds the reports of one message. Each invalid report is logged and dropped.
     pub(super) fn add(&mut self, sequence: u64, reports: &[pb::TaskReport]) {
         self.sequence = self.sequence.max(sequence);
-        // Version 0 is a task that its agent was told of and has nothing to say about yet.
+        // Version 0 means that the agent has received the task but has nothing to report yet.
         for report in reports.iter().filter(|report| report.version > 0) {
             match observed(report) {
                 Ok(report) => self.add_one(report),
@@ -64,12 +64,12 @@ impl Gathering {
         }
     }
 
-    /// Whether there is something to propose or to acknowledge.
+    /// Returns whether there is nothing to propose and nothing to acknowledge.
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty() && self.sequence == 0
     }
 
-    /// Takes out what fits into one command. What the state knows already is left out.
+    /// Removes as many reports as fit into one command. Reports that would not change the state are dropped.
     pub(super) fn take(&mut self, instance: InstanceId, state: &State) -> Batch {
         let mut reports = Vec::new();
         while let Some((id, report)) = self.tasks.pop_first() {
@@ -81,7 +81,7 @@ impl Gathering {
                 break;
             }
         }
-        // Acknowledged only with the last part, so that an agent sends again whatever may have been lost.
+        // Acknowledge only with the last batch, so that the agent resends any reports that may have been lost.
         let sequence = if self.tasks.is_empty() { std::mem::take(&mut self.sequence) } else { 0 };
         let command = (!reports.is_empty()).then_some(Command::ReportTasks { instance, reports });
         Batch { command, sequence }

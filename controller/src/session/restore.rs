@@ -1,4 +1,4 @@
-//! What a session does when the state is older than what its agent knows, as after the restore of a backup.
+//! Session logic for when the state is older than the agent's knowledge, as after restoring a backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use berth_model::elbv2::view::handover;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
-/// How long a task keeps running after its handover, so that proxies drop it and its requests finish.
+/// How long a task keeps running after its handover, so that proxies stop routing to it and its requests finish.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Stops that wait for the end of a handover ([`handover`]).
+/// The task stops that are deferred until a handover has finished ([`handover`]).
 #[derive(Debug, Default)]
 pub(super) struct DeferredStops {
-    /// The candidates to consider again at the next heartbeat.
+    /// The stop candidates to consider again at the next heartbeat.
     pub(super) pending: Option<pb::StopCandidates>,
-    /// When each task was last needed.
+    /// When each task last had to keep serving, by task id.
     needed_at: BTreeMap<String, Timestamp>,
 }
 
-/// The report versions of the tasks whose record differs from the hello and would not be updated by it.
+/// Returns the report versions of the tasks whose stored record differs from the agent's hello, but would not be
+/// updated by it.
 pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hello) -> BTreeMap<String, u64> {
     let reports: BTreeMap<_, _> = hello.tasks.iter().map(|report| (&report.task_id, report)).collect();
     let is_stale = |task: &Task| {

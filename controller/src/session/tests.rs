@@ -1,4 +1,4 @@
-//! What an agent is greeted with by a controller that is behind, and what it is told of the network.
+//! Tests of the manifest that a lagging controller sends, and of the network and DNS updates that agents receive.
 
 mod pacing;
 
@@ -15,7 +15,7 @@ use super::network::Told;
 use super::*;
 use crate::raft::tests::harness;
 
-/// The resources without which no instance registers.
+/// Returns a minimal hello, with the resources that registration requires.
 fn hello() -> pb::Hello {
     let resource = |name: &str| ecs::Resource {
         name: Some(name.to_owned()),
@@ -52,7 +52,7 @@ async fn an_agent_that_was_told_more_elsewhere_is_greeted_with_no_less() {
     let shutdown = Shutdown::new();
     let sessions =
         Sessions::new(follower.clone(), Addressing::DEFAULT, Turns::start(&shutdown), entropy, shutdown);
-    // What the leader has applied, others learn with its next message.
+    // The follower lags, because it learns of a commit only with the leader's next message.
     let view = sessions.caught_up(None, id, generation).await.unwrap();
     assert_eq!(manifest::generation(&view, id), generation);
 }
@@ -62,14 +62,14 @@ fn apply(state: &mut Installation, command: Command) {
     state.apply(state.revision() + 1, &envelope).reply.unwrap();
 }
 
-/// A state with the cluster of [`join`].
+/// Returns a state with the cluster in which [`join`] registers instances.
 pub(super) fn fleet_state() -> Installation {
     let mut state = Installation::default();
     apply(&mut state, Command::CreateCluster(cluster()));
     state
 }
 
-/// Registers an instance that gives its tasks addresses.
+/// Registers an instance that supports task networking.
 pub(super) fn join(state: &mut Installation, number: u8) -> InstanceId {
     let able = ecs::Attribute { name: Some(TASK_ENI.to_owned()), ..ecs::Attribute::default() };
     let hello = pb::Hello {

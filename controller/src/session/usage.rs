@@ -1,6 +1,7 @@
-//! What tasks use: a caller asks, the agent that runs the task answers on its session.
+//! Queries for a task's resource usage. The controller sends a query to the task's agent, which responds on its
+//! session.
 //!
-//! A question is known by a random id. An answer that nobody waits for any more is dropped.
+//! Each query has a random id. A response is dropped if its caller has stopped waiting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,24 +16,21 @@ use tokio::sync::oneshot;
 use super::registry::Registry;
 use crate::limits::USAGE_QUESTIONS;
 
-/// How long an agent may take.
+/// How long an agent may take to respond to a usage query.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why there is no answer.
+/// Why a usage query failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// The agent's session is not here.
     #[error("the instance's agent is not connected to this controller")]
     NotHere,
-    /// As many as there may be are open.
     #[error("the limit of {USAGE_QUESTIONS} concurrent usage requests is reached")]
     TooMany,
-    /// It did not answer.
     #[error("the instance's agent did not respond within {} s", ANSWER_TIMEOUT.as_secs())]
     Silent,
 }
 
-/// The questions through this controller. Cheap to clone.
+/// The pending usage queries to this controller's agents. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Questions {
     registry: Registry,
@@ -40,7 +38,7 @@ pub struct Questions {
     waiting: Arc<Mutex<BTreeMap<String, oneshot::Sender<pb::Usage>>>>,
 }
 
-/// Takes a question out when whoever asked goes away.
+/// A guard that removes a pending query when its caller stops waiting.
 struct Asked<'a> {
     questions: &'a Questions,
     id: String,
@@ -53,7 +51,7 @@ impl Questions {
         Self { registry, entropy, waiting: Arc::default() }
     }
 
-    /// Asks the agent of an instance. The question's id is made here.
+    /// Sends a usage query to an instance's agent and waits for the response. Assigns the query's id.
     pub async fn ask(&self, instance: InstanceId, question: pb::ReadUsage) -> Result<pb::Usage, AskError> {
         let entry = self.registry.get(instance).ok_or(AskError::NotHere)?;
         let asked = Asked { questions: self, id: format!("{:032x}", self.entropy.u128()) };
@@ -75,7 +73,7 @@ impl Questions {
         }
     }
 
-    /// Takes an agent's answer to whoever asked.
+    /// Passes an agent's response to the caller that is waiting for it.
     pub(super) fn answered(&self, answer: pb::Usage) {
         if let Some(waiting) = self.waiting.lock().remove(&answer.request_id) {
             let _ = waiting.send(answer);

@@ -1,4 +1,4 @@
-//! The parts of a controller around its consensus: the API, the sessions and the background jobs.
+//! Assembles the components that a controller runs on top of Raft: the API, the sessions and the background jobs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,13 +47,14 @@ use crate::turns::Turns;
 use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
 use crate::{leader, metrics, services, store, web};
 
-/// How often uses of keys are looked at; most have been recorded a while ago and are no news.
+/// How often the last-used times of access keys are proposed. Most uses need no update, because a recent one is already
+/// recorded.
 const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
 
-/// An instance that somebody vouched for within this time is there. Three reports of the sessions fit into it.
+/// An instance counts as live if its lease was renewed within this time. It covers three liveness reports.
 const VOUCHED_WINDOW: Duration = Duration::from_secs(3);
 
-/// The client for outside servers, which also trusts the CAs in the file `ca`.
+/// Builds the HTTP client for outside servers, which also trusts the CAs in the file `ca`.
 fn web_client(
     ca: Option<&Path>,
     clock: &Clock,
@@ -65,7 +66,7 @@ fn web_client(
     web::Client::new(tls, clock.clone(), transport).map_err(failed)
 }
 
-/// The parts of a controller around its consensus.
+/// The components that a controller runs on top of Raft.
 pub(super) struct Assembled {
     pub(super) routes: Routes,
     pub(super) aws: Routes,
@@ -196,7 +197,7 @@ impl Assembled {
             liveness: {
                 let feed = consensus.feed().clone();
                 Arc::new(move |view| {
-                    // Once in each round of all regions.
+                    // Prune the leases only in the home region's round, and so once for all regions.
                     if view.region().is_none() {
                         silent.forget_unknown(&feed.view());
                     }
@@ -248,7 +249,7 @@ impl Assembled {
         })
     }
 
-    /// Starts what only makes sense for a controller that takes part.
+    /// Starts the background tasks that require this controller to be a member of the Raft cluster.
     pub(super) fn start(
         self,
         consensus: &Consensus,
@@ -313,7 +314,8 @@ impl Assembled {
     }
 }
 
-/// Writes down when keys were last used. What cannot be written now is told again when it is used again.
+/// Periodically records when access keys were last used. A failed update is not retried: a later use of the key is
+/// reported again.
 async fn note_key_use(usage: Usage, proposer: Proposer) {
     loop {
         tokio::time::sleep(KEY_USE_PERIOD).await;

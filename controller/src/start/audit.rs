@@ -1,4 +1,4 @@
-//! Starting the audit trail, and stopping it after the last call has ended.
+//! Starts the audit trail, and stops it after the last API call has ended.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -19,16 +19,17 @@ use crate::store::logs::{Disk, Kind, LogArchive, OpenError, Quorum, fill};
 /// The running audit trail.
 pub(super) struct Audit {
     pub(super) trail: Trail,
-    /// None in a simulation, which records nothing.
+    /// The audit trail's storage on disk. `None` in a simulation, which records nothing.
     pub(super) disk: Option<Disk>,
-    /// The trail outlives the shutdown signal, so that it records the calls that are still running.
+    /// Stops the trail when dropped. The trail outlives the shutdown signal, so that it records the calls that are
+    /// still running.
     _stop: DropGuard,
 }
 
 // === impl Audit ===
 
 impl Audit {
-    /// Opens the trail below `directory`, with at most `mib` on disk.
+    /// Opens the audit trail below `directory`, with a disk budget of `mib` MiB.
     pub(super) fn start(
         (directory, mib): (Option<&Path>, u64),
         identity: &ClusterIdentity,
@@ -62,7 +63,7 @@ impl Audit {
         Ok(Self { trail, disk: Some(disk), _stop: stop.drop_guard() })
     }
 
-    /// Stores the queued events, and stops.
+    /// Stores the queued audit events, and stops the trail.
     pub(super) async fn stop(self) {
         self.trail.flush().await;
     }

@@ -1,4 +1,4 @@
-//! How a controller comes to a cluster: it begins one, with what that is born with, or joins the one that is there.
+//! Bootstraps a new Raft cluster with its initial state, or joins an existing one.
 
 use std::time::Duration;
 
@@ -23,10 +23,10 @@ use crate::proposer::ProposeError;
 use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
 
-/// Between two attempts to write what a new cluster is born with. Each waits for a leader on its own.
+/// The pause between attempts to write a new installation's initial state. Each attempt also waits for a leader.
 const BIRTH_PAUSE: Duration = Duration::from_millis(100);
 
-/// Begins a cluster or joins one, unless this controller is in one.
+/// Bootstraps or joins a Raft cluster, unless this controller is already a member.
 pub(super) async fn enter(
     config: &Config,
     identity: &ClusterIdentity,
@@ -49,8 +49,8 @@ pub(super) async fn enter(
     Ok(())
 }
 
-/// Writes what a new cluster is born with, unless the cluster has it. Waits for a majority as long as it takes: the flag
-/// may still be set when a cluster that is years old starts again, one controller at a time.
+/// Writes the initial state, unless the installation already has it. Waits for a quorum indefinitely, because
+/// `--bootstrap` may still be set when an old installation restarts, one controller at a time.
 async fn give_birth(
     identity: &ClusterIdentity,
     consensus: &Consensus,
@@ -62,7 +62,7 @@ async fn give_birth(
             Ok(view) if view.cluster_id() == identity.cluster_id => return Ok(()),
             Ok(view) => match be_born(&view, identity, consensus, clock, entropy).await {
                 Ok(()) => return Ok(()),
-                // Known to be refused: trying again changes nothing.
+                // The command was definitely rejected, so a retry would not help.
                 Err(Error::Birth(refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }))) => {
                     return Err(Error::Birth(refused));
                 }
@@ -77,7 +77,8 @@ async fn give_birth(
     }
 }
 
-/// Identity and keys come last: a cluster that has them has everything.
+/// Proposes the initial state. The identity and the keys come last, so an installation that has them is fully
+/// initialised.
 async fn be_born(
     view: &View,
     identity: &ClusterIdentity,
@@ -95,7 +96,8 @@ async fn be_born(
     Ok(())
 }
 
-/// Makes the cluster that is meant when none is named, as anybody's call would.
+/// Returns the command that creates the ECS cluster `default`, as a CreateCluster call would, or `None` if the cluster
+/// exists.
 fn default_cluster(view: &View, now: Timestamp) -> Option<Command> {
     let mut admission = Admission {
         now,

@@ -1,5 +1,5 @@
-//! The certificates that a controller serves and the peer key that it signs with. They change when a rotation starts, and the
-//! operator's certificate when its files change.
+//! The certificates that a controller serves, and the key that signs its calls to peers. Both change when a key
+//! rotation starts. The operator's certificate is reloaded when its files change.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,8 +15,8 @@ use tracing::{info, warn};
 use crate::config::Config;
 use crate::raft::Consensus;
 
-/// Holds the fingerprint of the started generation. A controller that restarts from an older snapshot needs the new keys before
-/// it can catch up with peers that no longer accept the old ones.
+/// The file with the fingerprint of the key generation whose rotation has started. A controller that restarts from an
+/// older snapshot needs the new keys before it can catch up with peers that no longer accept the old ones.
 const STARTED_FILE: &str = "started-keys";
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,30 +24,31 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Why a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster's CA is unusable.
+    /// The installation's CA is unusable.
     #[error(transparent)]
     Cluster(#[from] tls::Error),
-    /// One of the operator's files cannot be read.
+    /// The operator's certificate file or key file cannot be read.
     #[error("cannot read {0}")]
     Read(PathBuf, #[source] io::Error),
-    /// The operator's files are not a certificate and its key.
+    /// The operator's files do not contain a certificate and its matching key.
     #[error("cannot use --aws-tls-certificate and --aws-tls-key")]
     Operator(#[source] tls::Error),
 }
 
-/// See the module.
+/// The controller's TLS certificates and its peer key, which follow key rotations.
 pub(super) struct Certificates {
     identity: ClusterIdentity,
     names: Vec<String>,
     started_file: Option<PathBuf>,
     is_started: bool,
-    /// For gRPC and for the AWS endpoint. Only the first includes the CA certificates, in which `berth join` finds its pin.
+    /// The certificates from the installation's CA, for gRPC and for the AWS endpoint. Only the gRPC chain includes the
+    /// CA certificates, which `berth join` checks against its pin.
     cluster: Option<(ServerCertificate, ServerCertificate)>,
     operator: Option<Operator>,
     aws_tls: bool,
 }
 
-/// The operator's certificate.
+/// The certificate that the operator supplies for the AWS endpoint.
 struct Operator {
     paths: (PathBuf, PathBuf),
     loaded: Certificate,
@@ -57,7 +58,8 @@ struct Operator {
 // === impl Certificates ===
 
 impl Certificates {
-    /// `issued` is from the identity's current CA. Without it, gRPC is served without TLS.
+    /// Loads the certificates. `issued` is signed by the identity's current CA; if it is `None`, gRPC is served without
+    /// TLS.
     pub(super) fn new(
         config: &Config,
         identity: &ClusterIdentity,
@@ -100,7 +102,7 @@ impl Certificates {
         self.operator.as_ref().map(|operator| &operator.served).or(cluster).cloned()
     }
 
-    /// Keeps them up to date until the shutdown.
+    /// Starts the background tasks that keep the certificates and the peer key up to date until shutdown.
     pub(super) fn follow(mut self, consensus: &Consensus, shutdown: &Shutdown) {
         if let Some(operator) = self.operator.take() {
             let token = shutdown.token().clone();
@@ -155,7 +157,8 @@ impl Operator {
         Ok(Self { served: ServerCertificate::new(&loaded).map_err(Error::Operator)?, loaded, paths })
     }
 
-    /// The two files are not replaced atomically, so only the second failure in a row is logged.
+    /// Reloads the certificate whenever its files change. The two files are not replaced atomically, so only the second
+    /// consecutive failure is logged.
     async fn reload(mut self) {
         let mut failures = 0_u32;
         loop {

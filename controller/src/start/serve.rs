@@ -1,4 +1,4 @@
-//! Where a controller is reached, and whether it should be.
+//! The controller's listeners, its readiness check and its ready file.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use super::Error;
 use crate::raft::Consensus;
 use crate::threads::Threads;
 
-/// Ready while there is a leader, and a majority that confirms it: less, and no call would be answered.
+/// Keeps the readiness check up to date. The controller is ready while there is a leader that a quorum confirms,
+/// because calls would fail otherwise.
 pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shutdown: &Shutdown) {
     let asked = consensus.clone();
     readiness.try_with(move || {
@@ -68,7 +69,8 @@ pub(super) fn local_address(listen: &impl Listen, flag: &str) -> Result<String, 
     Ok(address.to_string())
 }
 
-/// What is listened for on all addresses is found at the one that this controller is known by.
+/// Returns the address at which clients reach a listener. A wildcard IP is replaced with the controller's advertised
+/// host.
 pub(super) fn as_others_see(listened: &str, advertised: &str) -> String {
     match (listened.parse::<SocketAddr>(), advertised.rsplit_once(':')) {
         (Ok(at), Some((host, _))) if at.ip().is_unspecified() => format!("{host}:{}", at.port()),
@@ -80,7 +82,7 @@ pub(super) fn listen_error(address: impl ToString, source: io::Error) -> Error {
     Error::Listen { address: address.to_string(), source }
 }
 
-/// Says where this controller is reached, in a file that appears whole or not at all.
+/// Writes the controller's addresses to the ready file, atomically.
 pub(super) fn write_ready_file(path: Option<&Path>, addresses: &serde_json::Value) -> Result<(), Error> {
     let Some(path) = path else { return Ok(()) };
     let failed = |source| Error::ReadyFile { path: path.to_owned(), source };

@@ -1,6 +1,7 @@
-//! The storage of the audit trail: a second instance of the log archive, with its own directory, disk budget and peer RPCs.
+//! The storage of the audit trail: a second instance of the log archive, with its own directory, disk budget and peer
+//! RPCs.
 //!
-//! The Logs API holds no handle to it, and container logs never share its slices. It has three fixed groups.
+//! The Logs API has no handle to it, and container logs never share its storage slices. It has three fixed log groups.
 
 use std::time::Duration;
 
@@ -13,21 +14,22 @@ use tonic::{Status, async_trait};
 use super::logs::Disk;
 use crate::raft::sessions::AuditStore;
 
-/// The group of events. Each region has two streams: see [`event_stream`].
+/// The id of the log group for audit events. Each region has two streams: see [`event_stream`].
 pub(crate) const EVENTS: u64 = 1;
-/// The group of allowed [`Activity`], with a stream for each principal.
+/// The id of the log group for [`Activity`] that policies allowed, with a stream for each principal.
 pub(crate) const ALLOWED: u64 = 2;
-/// The same for what policies did not allow.
+/// The id of the log group for [`Activity`] that policies did not allow, with a stream for each principal.
 pub(crate) const NOT_ALLOWED: u64 = 3;
 
-/// How long records are retained. Source: CloudTrail's event history.
+/// How long audit records are retained. Source: CloudTrail's event history.
 pub(crate) const RETENTION_DAYS: u32 = 90;
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// One sweep removes up to 20,000 records.
+/// The interval between sweeps for expired audit records. One sweep removes up to 20,000 records.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
-/// The first call of an action on a resource in a day or an hour. An empty action marks that a limit was reached.
+/// A record of a principal's first use of an action on a resource within a day or an hour. An empty `action` marks that
+/// the limit on records was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Activity {
@@ -37,16 +39,17 @@ pub(crate) struct Activity {
     pub(crate) reason: String,
 }
 
-/// Denials have their own stream, so that listing them reads nothing else.
+/// Returns the name of a region's audit event stream. Denials have their own stream, so that listing them reads nothing
+/// else.
 pub(crate) fn event_stream(region: &str, is_denial: bool) -> String {
     format!("{region}/{}", if is_denial { "denied" } else { "other" })
 }
 
-/// Removes expired records until it is dropped.
+/// Periodically removes expired audit records, until the future is dropped.
 pub(crate) async fn sweep(disk: Disk, clock: Clock) {
     loop {
         tokio::time::sleep(SWEEP_PERIOD).await;
-        // One more day, because allowed activity is filed under the start of its day.
+        // Retain one extra day, because allowed activity is timestamped with the start of its day.
         let before = Timestamp::from_unix_ms(clock.unix_ms()).minus(DAY * (RETENTION_DAYS + 1));
         disk.expire([EVENTS, ALLOWED, NOT_ALLOWED].map(|group| (group, Some(before)))).await;
     }

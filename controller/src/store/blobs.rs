@@ -1,8 +1,8 @@
 //! The blob store: immutable bytes, addressed by digest, on the controllers' disks or in an S3-compatible store.
 //!
-//! It has no Raft commands. A writer stores the bytes first and then proposes the command that names them. What the state does
-//! not name is swept once it is older than the grace period. A command that names a blob without storing it again must
-//! therefore check, when it is applied, that the blob is still referenced.
+//! It has no Raft commands. A writer stores the bytes first and then proposes the command that refers to them. Blobs
+//! that the state does not reference are swept once they are older than the grace period. A command that refers to a
+//! blob without storing it again must therefore check, when it is applied, that the blob is still referenced.
 //!
 //! Hashing and file I/O that can block run on blocking threads, and peers use connections that Raft does not share.
 
@@ -59,21 +59,20 @@ pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 #[derive(Clone)]
 pub struct Blobs(Arc<Store>);
 
-/// A blob that was stored.
+/// The digest and size of a stored blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The digest of its content.
     pub digest: Digest,
-    /// Its length in bytes.
+    /// The blob's length in bytes.
     pub size: u64,
 }
 
-/// What the operator has configured.
+/// The operator's configuration of the blob store.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The S3-compatible store. Without one, blobs are on the controllers' disks.
+    /// The S3-compatible store. If `None`, blobs are stored on the controllers' disks.
     pub bucket: Option<BucketSettings>,
-    /// The most that blobs and uploads may use of this controller's disk.
+    /// The maximum disk space that blobs and uploads may use on this controller.
     pub max_bytes: Option<u64>,
     /// The age below which an unreferenced blob is retained.
     pub grace: Duration,
@@ -83,43 +82,42 @@ pub struct Settings {
     pub scrub_every: Duration,
 }
 
-/// Why an operation failed.
+/// Why a blob store operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The upload has ended or expired, belongs to another owner, or its controller has restarted.
+    /// The upload has ended or expired, belongs to another owner, or was lost when its controller restarted.
     #[error("the upload does not exist")]
     UnknownUpload,
-    /// The bytes do not continue the upload.
+    /// The request's offset is not the current end of the upload.
     #[error("the upload continues at offset {expected}")]
     Offset {
-        /// The length of the upload.
+        /// The current length of the upload.
         expected: u64,
     },
-    /// The content has another digest. The upload is discarded.
+    /// The content does not have the expected digest. The upload is discarded.
     #[error("the content has the digest {actual}")]
     DigestMismatch {
-        /// Its digest.
         actual: Digest,
     },
-    /// The upload is discarded.
+    /// The blob exceeds the size limit. The upload is discarded.
     #[error("a blob may have at most {limit} bytes")]
     TooLarge {
         /// The limit in bytes.
         limit: u64,
     },
-    /// The body broke off or stalled. The upload retains what has arrived.
+    /// The request body was interrupted or stalled. The upload retains the bytes that arrived.
     #[error("cannot read the request body")]
     Body(#[source] io::Error),
-    /// This controller, or too many of the others, have no room. The upload is discarded.
+    /// This controller, or too many of the others, are out of disk space. The upload is discarded.
     #[error("the blob store is full")]
     Full,
-    /// This controller stages as many uploads as it may.
+    /// This controller has reached its limit of concurrent uploads.
     #[error("too many uploads are in progress")]
     TooManyUploads,
-    /// No controller has the blob, and neither has the S3-compatible store.
+    /// Neither any controller nor the S3-compatible store has the blob.
     #[error("the content of {0} is missing from the blob store")]
     Missing(Digest),
-    /// The operation can be retried.
+    /// A transient failure: the operation can be retried.
     #[error("the blob store is unavailable: {0}")]
     Unavailable(String),
 }
@@ -127,27 +125,24 @@ pub enum Error {
 /// Why the blob store cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A file that a flag names cannot be used.
+    /// A file given in a command-line flag cannot be used.
     #[error("cannot use {} ({flag})", path.display())]
     File {
-        /// The flag.
         flag: &'static str,
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// The settings of the S3-compatible store are wrong.
+    /// The settings of the S3-compatible store are invalid.
     #[error("cannot set up the client for --blob-store")]
     Bucket(#[source] Box<object_store::Error>),
 }
 
-/// Writes blobs to a data directory on which no controller runs yet.
+/// Writes blobs into a data directory before a controller runs on it.
 pub(crate) struct Import(Arc<Disk>);
 
 struct Store {
-    /// None in a simulation.
+    /// This controller's blobs on disk. `None` in a simulation.
     disk: Option<Arc<Disk>>,
     bucket: Option<Bucket>,
     peers: Peers,
@@ -194,28 +189,29 @@ impl Blobs {
         Ok(Self(store))
     }
 
-    /// A store in a temporary directory, without peers or background tasks.
+    /// Creates a blob store in a temporary directory, without peers or background tasks.
     #[cfg(test)]
     pub(crate) fn temporary() -> Self {
         Self(Arc::new(Store::temporary(&Settings::default(), Clock::system())))
     }
 
-    /// The service that other controllers call. It relies on the API's middleware to admit only them.
+    /// Returns the gRPC service that other controllers call. It relies on the API's middleware to reject all other
+    /// callers.
     pub fn peer_server(&self) -> BlobPeersServer<Service> {
         BlobPeersServer::new(Service(Arc::clone(&self.0)))
     }
 
-    /// The age below which an unreferenced blob is retained.
+    /// Returns the grace period: the age below which an unreferenced blob is retained.
     pub fn grace(&self) -> Duration {
         self.0.settings.grace
     }
 
-    /// Starts an upload, which only `owner` can use, through any controller.
+    /// Starts an upload. Only `owner` can continue it, but through any controller.
     pub async fn begin(&self, owner: &str) -> Result<UploadId, Error> {
         self.0.begin(owner).await
     }
 
-    /// The length of an upload.
+    /// Returns the current length of an upload.
     pub async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
         match self.0.peers.staging(id)? {
             Some(peer) => peer.offset(owner, id).await,
@@ -223,7 +219,7 @@ impl Blobs {
         }
     }
 
-    /// Appends to an upload whose length is `at`, and returns its new length.
+    /// Appends `body` to an upload, and returns the new length. If `at` is given, it must equal the current length.
     pub async fn append(
         &self,
         owner: &str,
@@ -237,7 +233,8 @@ impl Blobs {
         }
     }
 
-    /// Ends an upload. The blob is then on a majority of the controllers' disks, or in the S3-compatible store.
+    /// Completes an upload. On success, the blob is on a majority of the controllers' disks, or in the S3-compatible
+    /// store.
     pub async fn commit(
         &self,
         owner: &str,
@@ -263,17 +260,19 @@ impl Blobs {
         Box::pin(self.0.put(body, expected)).await
     }
 
-    /// A range of a blob. If its source fails, the stream continues from another one.
+    /// Streams a range of a blob. If the copy being read fails, the stream continues from another copy.
     pub async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
         Box::pin(self.0.read(blob, range, Reach::Everywhere)).await
     }
 
-    /// False if the blob is lost, so that a client should upload it again. True if that cannot be determined now.
+    /// Returns `false` if the blob is lost, so that a client should upload it again. Returns `true` if it exists or
+    /// that cannot be determined now.
     pub async fn is_available(&self, blob: &Stored) -> bool {
         Box::pin(self.0.is_available(blob)).await
     }
 
-    /// How many of the blobs that `view` references only this controller has. None count for one that does not respond.
+    /// Counts the blobs referenced by `view` whose only copy is on the controller `controller_id`. A controller that
+    /// does not respond counts as having no blobs.
     pub async fn only_on(&self, controller_id: u64, view: View) -> usize {
         Box::pin(self.0.only_on(controller_id, view)).await
     }
@@ -292,7 +291,7 @@ impl Default for Settings {
         Self {
             bucket: None,
             max_bytes: None,
-            // Longer than any push takes from its first layer to its manifest.
+            // Longer than any image push takes from its first layer to its manifest.
             grace: Duration::from_secs(6 * 3_600),
             sweep_every: Duration::from_secs(600),
             scrub_every: Duration::from_secs(7 * 24 * 3_600),
@@ -307,7 +306,7 @@ impl Error {
         Self::Unavailable("this controller is stopping".into())
     }
 
-    /// A failure of this controller's disk.
+    /// Converts an I/O error of this controller's disk.
     fn disk(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
@@ -323,7 +322,7 @@ impl Import {
         Self(Arc::new(Disk::open(data_dir, None, Clock::system(), Metrics::default())))
     }
 
-    /// Stores a blob if it has this digest.
+    /// Stores a blob, and fails if its content does not match `digest`.
     pub(crate) async fn put(&self, digest: &Digest, body: ByteStream) -> Result<(), Error> {
         replicate::store_here(&self.0, digest, body).await
     }
@@ -368,7 +367,7 @@ impl Store {
         self.disk.as_ref().ok_or_else(|| Error::Unavailable("this controller has no data directory".into()))
     }
 
-    /// Runs a task until it ends or the controller stops.
+    /// Spawns a background task that runs until it ends or the controller stops.
     fn spawn(&self, name: &'static str, on_error: OnError, task: impl Future<Output = ()> + Send + 'static) {
         let (token, task) = (self.shutdown.token().clone(), Box::pin(task));
         self.shutdown.spawn(name, on_error, async move {
@@ -378,9 +377,11 @@ impl Store {
     }
 }
 
-/// When this state began, by a bootstrap or by a restore. Blobs from before may belong to a state that it replaced.
+/// Returns the epoch: the time of the bootstrap or restore that began this state. Older blobs may belong to a state
+/// that a restore replaced.
 ///
-/// The bootstrap is dated by the oldest access key. If that is deleted the epoch advances, which only delays the sweep.
+/// The bootstrap time is taken from the oldest access key. If that key is deleted the epoch advances, which only delays
+/// the sweep.
 fn epoch_ms(state: &Installation) -> i64 {
     let born = || state.access_keys().map(|key| key.created_at).min();
     state.restored_at().or_else(born).map_or(0, |began| began.unix_ms())

@@ -1,16 +1,18 @@
-//! The archive of logs: what containers wrote, on the disks of the controllers.
+//! The log archive: container output, stored on the controllers' disks.
 //!
-//! Groups are in the state; streams and events are not in the log of consensus, which is for what is small. Whoever takes in
-//! events ([`Quorum::store`]) sends them to every controller and answers when a majority has them on disk. A read
-//! ([`Quorum::read`]) asks all and needs a majority, so it sees whatever was acknowledged. Events have the position
-//! that their writer gave them, so one that is sent twice is one. A controller that is new copies what was written before
-//! it came ([`fill`]); until it has, it is asked and does not count ([`completeness`]). A read whose majority has too few
-//! that count returns what they have, with a warning.
+//! Log groups are in the replicated state. Streams and events are not, because the Raft log is meant for small data.
+//! The controller that ingests events ([`Quorum::store`]) sends them to every controller, and responds once a majority
+//! has them on disk. A read ([`Quorum::read`]) queries all controllers and needs a majority, so it sees every
+//! acknowledged event. The sender assigns each event its position, so an event that is sent twice appears once. A new
+//! controller copies the events that were written before it joined ([`fill`]). Until then it is queried, but does not
+//! count towards a complete read ([`completeness`]). If too few of the responding majority count, a read returns the
+//! events that they have, with a warning.
 //!
-//! On each disk ([`Disk`]) events are in *slices*, by when they arrived: when there is too much, the oldest slice goes as a
-//! whole, which costs nothing. Within a slice they are sorted by stream and position.
+//! Each disk ([`Disk`]) partitions events into *slices* by arrival time. When the archive is full, the oldest slice is
+//! dropped as a whole, which is cheap. Within a slice, events are sorted by stream and position.
 //!
-//! **Architecture invariant:** nothing here decides who may read or write, and of the API it knows the trait that it is.
+//! **Architecture invariant:** this module does not authorise reads or writes, and its only link to the API is the
+//! trait that it implements.
 
 use berth_proto::peer::v1 as peer;
 use tonic::async_trait;
@@ -37,22 +39,25 @@ pub use quorum::Quorum;
 pub use sweep::sweep;
 pub use writer::{WriteError, Writer};
 
-/// The archive of logs, on the disks of all controllers.
+/// The log archive, replicated on the disks of all controllers.
 #[async_trait]
 pub trait LogArchive: Send + Sync + 'static {
-    /// Adds to a stream, makes it, or deletes it. A majority of the controllers has it on disk when this returns.
+    /// Appends events to a log stream, creates the stream, or deletes it. Returns once a majority of the controllers
+    /// has the change on disk.
     async fn store(&self, request: peer::StoreLogsRequest) -> Result<(), Unavailable>;
 
-    /// Events, as a majority of the controllers has them. The mark says whether that is all there is.
+    /// Reads log events from a majority of the controllers. The response's `mark` reports whether the result is
+    /// complete.
     async fn read(
         &self,
         request: peer::ReadLogEventsRequest,
     ) -> Result<peer::ReadLogEventsResponse, Unavailable>;
 
-    /// How many bytes there are of each of these groups, as it was a minute ago at most.
+    /// Returns the stored size in bytes of each given log group. The sizes are at most a minute old.
     async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable>;
 
-    /// The streams of a group whose names begin so, by name, deleted ones included.
+    /// Returns the streams of a log group whose names start with `prefix`, sorted by name and including deleted
+    /// streams.
     async fn streams(&self, group_id: u64, prefix: &str) -> Result<Vec<peer::LogStreamRecord>, Unavailable>;
 }
 

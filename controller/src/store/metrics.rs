@@ -1,7 +1,9 @@
-//! Metrics, minute by minute, for fifteen days: every controller has its own copy, beside the log.
+//! The metric store: one data point per metric and minute, retained for fifteen days. Every controller has its own
+//! copy, outside the Raft log.
 //!
-//! The last hours are in memory, and in a journal that is read again after a restart; what is older is in files of two hours that never change
-//! (`block`). A minute that was not written yet when a controller dies is known by the others, who are asked for what is missing (`copy`).
+//! The most recent hours are in memory, and in a journal that is replayed after a restart. Older data is in immutable
+//! files of two hours each (`block`). Data points that a controller had not written when it crashed are fetched from
+//! the other controllers (`copy`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -35,50 +37,52 @@ use quota::Quotas;
 
 use crate::limits::{METRICS, METRICS_PER_NAMESPACE};
 
-/// The folder below the data directory.
+/// The metric store's subdirectory of the data directory.
 const DIR: &str = "metrics";
 
-/// All metrics that this controller knows. Cheap to clone.
+/// This controller's store of all metrics. Cheap to clone.
 #[derive(Clone)]
 pub struct MetricStore(Arc<Inner>);
 
 struct Inner {
-    /// None for a simulated controller, which forgets.
+    /// The store's directory. `None` for a simulated controller, which persists nothing.
     folder: Option<PathBuf>,
     head: Mutex<Head>,
-    /// Taken alone, or before `head`: who writes to the disk holds up nobody else.
+    /// Lock order: take this lock alone or before `head`, so that disk writes do not block other users of the store.
     journal: Mutex<Option<Journal>>,
 }
 
-/// What is in memory.
+/// The in-memory part of the metric store.
 #[derive(Default)]
 struct Head {
     /// Whether the first copy from the other controllers is still under way.
     is_copying: bool,
-    /// Minutes that are in no block yet.
+    /// The data points that are not in a block file yet, keyed by metric and minute.
     recent: BTreeMap<Key, BTreeMap<u32, Stats>>,
-    /// Every metric of the last days, and its last minute.
+    /// Every metric within the retention period, with the minute of its latest data point.
     known: BTreeMap<Key, u32>,
-    /// What `known` uses of each quota.
+    /// The quota usage of the metrics in `known`.
     quotas: Quotas,
-    /// The oldest block that was damaged: what is lacking since then is asked for again.
+    /// The number of the oldest corrupt block. Missing data from that block onwards is fetched from the other
+    /// controllers.
     damaged: Option<u32>,
-    /// What is not in the journal yet.
+    /// The records that have not been appended to the journal yet.
     unwritten: Vec<Record>,
-    /// The minute in which it was last tried to make room, for custom and for built-in metrics.
+    /// The minute of the last attempt to evict metrics from a full quota: for custom metrics at index 0, and for
+    /// built-in metrics at index 1.
     looked_for_room: [u32; 2],
 }
 
-/// How samples go together with those of the same minute.
+/// How new samples combine with the samples already stored for the same minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// They are more of them.
+    /// The new samples are added to the minute's statistics.
     Add,
-    /// They are all of them.
+    /// The new samples replace the minute's statistics.
     Replace,
 }
 
-/// The metrics of a region.
+/// A view of the metric store that is limited to one region.
 pub struct OfRegion {
     store: MetricStore,
     region: String,
@@ -95,7 +99,8 @@ fn time(minute: u32) -> Timestamp {
 // === impl MetricStore ===
 
 impl MetricStore {
-    /// What is in a data directory. What cannot be read is told, and begun anew.
+    /// Opens the metric store in `data_dir`. If the stored data cannot be read, logs a warning and continues without
+    /// it.
     pub fn open(data_dir: Option<&Path>) -> Self {
         let folder = data_dir.map(|data_dir| data_dir.join(DIR));
         let mut head = Head::default();
@@ -110,7 +115,8 @@ impl MetricStore {
         Self(Arc::new(Inner { folder, head: Mutex::new(head), journal: Mutex::new(journal) }))
     }
 
-    /// The metrics of a region, by its name.
+    /// Returns the metrics of the named region. Adds a warning for the client if this controller is still copying data
+    /// points.
     pub fn of(&self, region: &str) -> OfRegion {
         if self.0.head.lock().is_copying {
             crate::warning::add("Older data points may be missing: this controller is still copying them.");
@@ -118,14 +124,14 @@ impl MetricStore {
         OfRegion { store: self.clone(), region: region.to_owned() }
     }
 
-    /// Keeps minutes. Those of metrics beyond the limit are left out; how many are is the answer.
+    /// Stores data points. Returns how many were dropped because their metric would exceed a quota.
     pub fn store(&self, request: &peer::StoreMetricsRequest) -> usize {
         let mode = if request.is_whole { Mode::Replace } else { Mode::Add };
         let mut head = self.0.head.lock();
         request.points.iter().filter(|point| !head.note(point, mode)).count()
     }
 
-    /// The minutes of a metric from one until before another.
+    /// Returns a metric's data points for the minutes `from..until`.
     fn minutes(&self, key: &Key, from: u32, until: u32) -> BTreeMap<u32, Stats> {
         let mut found = BTreeMap::new();
         if from >= until {
@@ -139,7 +145,7 @@ impl MetricStore {
                 found.extend(read.into_iter().map(|(minute, stats)| (number * MINUTES + minute, stats)));
             }
         }
-        // What is in memory is newer than what is in a file.
+        // In-memory data points are newer, so they override the data points read from block files.
         let head = self.0.head.lock();
         let recent = head.recent.get(key).into_iter().flat_map(|minutes| minutes.range(from..));
         found.extend(recent.map(|(minute, stats)| (*minute, *stats)));
@@ -173,14 +179,14 @@ impl Head {
         true
     }
 
-    /// Whether one more metric can be kept. Tasks come and go: theirs leave room for those that last, and who ended long ago leaves
-    /// it to who runs.
+    /// Returns whether the quota has room for a new metric. Tasks are short-lived, so a full quota first evicts the
+    /// metrics of the tasks that stopped reporting longest ago.
     fn has_room(&mut self, key: &Key, minute: u32) -> bool {
         let excess = self.quotas.excess(key);
         if excess == 0 {
             return true;
         }
-        // All are looked through for it: once a minute will do.
+        // Eviction scans all metrics, so attempt it at most once a minute.
         let looked = &mut self.looked_for_room[usize::from(key.is_built_in())];
         if *looked >= minute {
             return false;
@@ -199,7 +205,7 @@ impl Head {
         self.quotas.excess(key) == 0
     }
 
-    /// Forgets the metrics that have had no sample since `oldest`.
+    /// Removes the metrics that have had no sample since the minute `oldest`.
     fn expire(&mut self, oldest: u32) {
         let before = self.known.len();
         self.known.retain(|_, last| *last >= oldest);
@@ -208,7 +214,8 @@ impl Head {
         }
     }
 
-    /// What is known of the minute then. A key is copied only when it is new: there are far more minutes than metrics.
+    /// Records `stats` for a metric and minute, and returns the minute's resulting statistics. Clones the key only for
+    /// a new metric, because there are far more data points than metrics.
     fn put(&mut self, key: &Key, minute: u32, stats: Stats, mode: Mode) -> Stats {
         if let Some(last) = self.known.get_mut(key) {
             *last = (*last).max(minute);
@@ -226,7 +233,7 @@ impl Head {
     }
 }
 
-/// Until before which minute is asked. One that has begun before is asked for from its middle on.
+/// Returns the exclusive end minute of a query that ends at `until`. Rounds up, so a partly covered minute is included.
 fn last(until: Timestamp) -> u32 {
     minute(until.plus(RESOLUTION).minus(Duration::from_millis(1)))
 }
@@ -234,7 +241,7 @@ fn last(until: Timestamp) -> u32 {
 // === impl OfRegion ===
 
 impl OfRegion {
-    /// Under which keys a metric is kept.
+    /// Returns the storage keys of a metric that match the predicate `is_asked`.
     fn keys(&self, metric: &Metric, is_asked: impl Fn(&Key) -> bool) -> Vec<Key> {
         let head = self.store.0.head.lock();
         let first = Key { region: self.region.clone(), metric: metric.clone(), unit: String::new() };
@@ -282,7 +289,8 @@ impl Source for OfRegion {
     }
 }
 
-/// Any bytes, as parts of the files: they are read or refused. Asked by a target of `fuzz/`, and by tests.
+/// Decodes arbitrary bytes as a journal and as a chunk, to check that they are parsed or rejected without a panic.
+/// Called by a target in `fuzz/` and by tests.
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(bytes: &[u8]) {
     let mut records = 0;

@@ -1,4 +1,4 @@
-//! Access logs: what proxies write down of requests, on its way into the archive of logs.
+//! Stores the access log lines that proxies send in the log archive.
 
 use berth_model::core::arn::Scope;
 use berth_model::core::id::Region;
@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::Proxies;
 
-/// Where the lines of a load balancer go.
+/// The log group and stream that receive a load balancer's access log.
 struct Place {
     group_id: u64,
     stream: String,
@@ -22,7 +22,8 @@ struct Place {
 // === impl Proxies ===
 
 impl Proxies {
-    /// Keeps lines, unless there is nowhere to.
+    /// Stores a batch of access log lines. Returns an error if the batch is too large, or the load balancer has no
+    /// access log destination.
     pub(super) async fn keep(
         &self,
         region: Option<&Region>,
@@ -33,7 +34,7 @@ impl Proxies {
             let text = format!("the batch is too large: {bytes} bytes in {} lines", request.lines.len());
             return Err(Status::invalid_argument(text));
         }
-        // Most often this controller has heard of it already.
+        // Try the local view first, which usually knows the destination already.
         let known = Place::of(&request, &self.consensus.view().in_region(region));
         let place = match known {
             Ok(place) => place,
@@ -77,7 +78,8 @@ impl Place {
     }
 }
 
-/// What AWS has as the folder and the file of a log. Source: ELB user guide, "Access logs for your Application Load Balancer".
+/// Returns the log stream name for an access log, modelled on the path of AWS's log files. Source: ELB user guide,
+/// "Access logs for your Application Load Balancer".
 fn stream(balancer: &LoadBalancer, scope: &Scope, host: &str) -> String {
     let (account, region) = (&scope.account, &scope.region);
     let prefix = match balancer.attributes().text(ACCESS_LOG_PREFIX).trim_matches('/') {
@@ -85,7 +87,7 @@ fn stream(balancer: &LoadBalancer, scope: &Scope, host: &str) -> String {
         prefix => format!("{prefix}/"),
     };
     let name = format!("app.{}.{:016x}", balancer.name, balancer.id);
-    // Names of streams have neither. Source: CloudWatch Logs API, `logStreamName`.
+    // Log stream names cannot contain `:` or `*`. Source: CloudWatch Logs API, `logStreamName`.
     let host = host.replace([':', '*'], "-");
     format!("{prefix}AWSLogs/{account}/elasticloadbalancing/{region}/{name}/{host}")
 }

@@ -1,4 +1,4 @@
-//! One proxy session: it reads reports, and sends the proxy what it lacks.
+//! One proxy session: reads the proxy's reports, and sends it routing table updates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,22 +25,22 @@ const OLD_MESSAGE_BYTES: usize = 4 << 20;
 const REVOKED: &str = "its credential is no longer accepted";
 const CLOSED: &str = "the proxy closed it";
 
-/// See the module.
+/// The controller's side of one proxy session.
 pub(super) struct Connection {
     pub(super) proxies: Proxies,
     pub(super) id: String,
     pub(super) host: String,
-    /// See `Report.level`.
+    /// The routing protocol level that the proxy supports. See `Report.level`.
     pub(super) level: u32,
     pub(super) credential: HostCredential,
     pub(super) progress: Arc<Progress>,
 }
 
-/// What a session has sent.
+/// The routing state that a session has sent to its proxy so far.
 #[derive(Default)]
 struct Sent {
     desired: Option<Desired>,
-    /// Of the entries that the proxy had when it connected. The first message uses them up.
+    /// The digests of the routing entries that the proxy had when it connected. The first message consumes them.
     digests: Vec<u64>,
     /// The proxy's certificate for tunnels, and the key generation that issued it.
     tunnel: Option<(u32, pb::Passage)>,
@@ -50,7 +50,8 @@ struct Sent {
 // === impl Connection ===
 
 impl Connection {
-    /// Runs the session, and returns why it ended. A proxy that does not read its tables is still heard.
+    /// Runs the session, and returns why it ended. Reports are still read while the proxy is not reading its routing
+    /// tables.
     pub(super) async fn run(
         &self,
         (reports, digests): (Streaming<pb::Report>, Vec<u64>),
@@ -58,7 +59,7 @@ impl Connection {
         tables: mpsc::Sender<pb::Table>,
     ) -> &'static str {
         tokio::select! {
-            // Cancel-safe: the session ends with either.
+            // Cancel-safe: the session ends as soon as either branch completes.
             reason = self.read(reports) => reason,
             reason = Box::pin(self.write(desired, digests, tables)) => reason,
         }
@@ -106,7 +107,7 @@ impl Connection {
     ) -> &'static str {
         let mut sent = Sent { digests, ..Sent::default() };
         while desired.changed().await.is_ok() {
-            // A first table can be large, so only a few are sent at a time.
+            // A session's first routing table can be large, so only a few are sent at a time.
             let permit = if sent.desired.is_none() { self.proxies.syncs.acquire().await.ok() } else { None };
             if self.proxies.turns.request().await.is_err() {
                 break;
@@ -124,10 +125,10 @@ impl Connection {
                 for part in parts {
                     tables.send(part).await.ok()?;
                 }
-                // There is room again when the connection has taken the last part.
+                // Wait until the channel has capacity again, which means that the connection has taken the last part.
                 tables.reserve().await.ok().map(drop)
             });
-            // A slow proxy loses its permit, but still gets its table.
+            // After the timeout, a slow proxy loses its sync permit, but its routing table is still sent.
             let in_time = timeout(PROXY_SYNC_TURN, &mut sending).await;
             drop(permit);
             let is_sent = match in_time {
@@ -141,7 +142,7 @@ impl Connection {
         "this controller is shutting down"
     }
 
-    /// The messages that lead from what was sent to `next`.
+    /// Returns the incremental messages that bring the proxy from the last sent state to `next`.
     fn update(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
         let old = sent.desired.as_ref().filter(|old| old.settings.allows_updates);
         let has_settings = old.is_none_or(|old| !has_same_settings(old, next));
@@ -156,7 +157,8 @@ impl Connection {
         split(settings, pb::Update { revision: next.revision, has_settings, ..update })
     }
 
-    /// The whole table, for an older proxy or during an upgrade of the controllers.
+    /// Returns the full routing table, or no message if it has not changed. Used for an older proxy, and during an
+    /// upgrade of the controllers.
     fn whole(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
         if let Some(old) = sent.desired.as_ref().filter(|old| has_same_settings(old, next)) {
             let update = next.table.update(&next.proxy, &old.table, &old.proxy);
@@ -183,7 +185,7 @@ impl Connection {
         vec![table]
     }
 
-    /// A table with everything but entries.
+    /// Returns a routing table message that has all settings but no entries.
     fn settings(&self, next: &Desired, sent: &mut Sent) -> pb::Table {
         let generation = next.settings.key_generation;
         let port = next.settings.tunnel_port.filter(|_| next.proxy.has_keys);
@@ -199,7 +201,7 @@ impl Connection {
         }
     }
 
-    /// The certificate with which a proxy authenticates to others, for this session.
+    /// Issues the certificate with which the proxy authenticates to other proxies in mTLS tunnels, for this session.
     fn issue(&self, port: u16, generation: u32) -> Option<pb::Passage> {
         let identity = &self.proxies.identity;
         let issued = identity.active(generation).authority.issue_for_proxy();
@@ -222,7 +224,8 @@ fn has_same_settings(one: &Desired, other: &Desired) -> bool {
         && one.proxy.host.zone == other.proxy.host.zone
 }
 
-/// Splits an update into messages of about [`ROUTE_PART_BYTES`]. The first has everything but the entries that do not fit.
+/// Splits an update into messages of about [`ROUTE_PART_BYTES`]. The first message carries the settings and all other
+/// fields, and later ones only the remaining entries.
 fn split(settings: pb::Table, mut update: pb::Update) -> Vec<pb::Table> {
     let (mut parts, mut bytes, mut table) = (Vec::new(), 0, settings);
     for entry in std::mem::take(&mut update.entries) {

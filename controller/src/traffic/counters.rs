@@ -1,11 +1,12 @@
-//! Sums of the request counters of proxies. Controllers add up increases, so nobody stores a counter for each proxy and target group.
+//! Totals of the proxies' request counters. Controllers sum the increases, so they need not store a counter for each
+//! pair of proxy and target group.
 
 use std::collections::BTreeMap;
 
 use berth_proto::latency::BUCKETS;
 use berth_proto::traffic::v1 as pb;
 
-/// The counters of one region, by ARN.
+/// The request counters of one region's target groups and load balancers, keyed by ARN.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) groups: BTreeMap<String, pb::TargetGroupReport>,
@@ -15,12 +16,12 @@ pub(super) struct Counters {
 // === impl Counters ===
 
 impl Counters {
-    /// Adds the increases in a report.
+    /// Adds the counter increases that a proxy's report contains.
     pub(super) fn add(&mut self, report: &pb::Report) {
         self.add_since(report, &pb::Report::default());
     }
 
-    /// Adds what the counters have increased by between two whole reports of a proxy.
+    /// Adds the counter increases between two full reports of a proxy.
     pub(super) fn add_since(&mut self, now: &pb::Report, before: &pb::Report) {
         let old: BTreeMap<&str, _> = before.target_groups.iter().map(|it| (it.arn.as_str(), it)).collect();
         let zero = pb::TargetGroupReport::default();
@@ -50,7 +51,8 @@ impl Counters {
         }
     }
 
-    /// The sums as the report of one proxy, whose id is the region. Both lists are sorted by ARN.
+    /// Returns the totals as a single report whose proxy id is the region. Target groups and load balancers are sorted
+    /// by ARN.
     pub(super) fn report(&self, region: &str) -> pb::Report {
         pb::Report {
             proxy_id: region.to_owned(),

@@ -7,12 +7,13 @@ use crate::keyring::HostCredential;
 /// Separates a joined host's id from the id that its proxy chose.
 const SEPARATOR: char = '/';
 
-/// Whether a proxy may choose this id.
+/// Returns whether `id` is a valid id for a proxy to choose.
 pub(super) fn is_valid_id(id: &str) -> bool {
     (1..=64).contains(&id.len()) && !id.contains(SEPARATOR)
 }
 
-/// A report with the session's host name, and with ids in the namespace of its credential.
+/// Rewrites a report to use the session's host name, and prefixes its proxy ids with the credential's host id, if there
+/// is one.
 pub(super) fn own(mut report: Report, credential: &HostCredential, host_name: &str) -> Report {
     for id in [&mut report.proxy_id, &mut report.predecessor] {
         if !is_valid_id(id) {

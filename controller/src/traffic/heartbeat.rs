@@ -1,4 +1,5 @@
-//! Telling the leader which proxies are there, several times a second: so an address of a load balancer is elsewhere soon after its host is lost.
+//! Sends proxy heartbeats to the leader several times a second, so that a load balancer's virtual IP moves soon after
+//! its host is lost.
 
 use std::time::Duration;
 
@@ -7,11 +8,12 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Heard, Proxies};
 
-/// How often, and how often proxies say it here.
+/// The interval of proxy heartbeats, both from proxies to this controller and from this controller to the leader.
 pub(super) const INTERVAL_MS: u32 = 250;
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Reports for ever. Where no load balancer has an address to itself there is nothing to tell.
+/// Reports proxy heartbeats to the leader until the future is dropped. Sends nothing while no load balancer has a
+/// virtual IP.
 pub async fn report(proxies: Proxies, heard: Heard) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

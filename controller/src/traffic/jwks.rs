@@ -1,5 +1,5 @@
-//! The keys that tokens of clients are signed with. Every controller asks whoever publishes those that load balancers name, so that proxies talk
-//! to nobody but clients, targets and controllers.
+//! A cache of the JSON Web Key Sets (JWKS) that verify clients' tokens. Every controller fetches the key sets that load
+//! balancers refer to, so that proxies connect only to clients, targets and controllers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,21 +15,22 @@ use super::Proxies;
 use crate::limits::{JWKS_REFETCH, PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
 use crate::web;
 
-/// How often it is looked whether keys are to be asked for.
+/// The interval between checks for key sets that are due to be fetched.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// How often it is said at most that one cannot be had.
+/// The minimum interval between warnings that a key set cannot be fetched.
 const TELLING: Duration = Duration::from_secs(60);
 
-/// Keys of a set; with more, none is taken. Source: ELB user guide, "Verify JWTs using an Application Load Balancer".
+/// The maximum number of keys in a key set. A larger set is rejected entirely. Source: ELB user guide, "Verify JWTs
+/// using an Application Load Balancer".
 const KEYS: usize = 10;
 
-/// See the module.
+/// The cached JSON Web Key Sets, keyed by URL.
 #[derive(Debug)]
 pub(super) struct KeySets {
     web: web::Client,
     kept: Mutex<BTreeMap<String, Kept>>,
-    /// Counts up when one of them is another.
+    /// Incremented whenever a cached key set changes.
     version: watch::Sender<u64>,
 }
 
@@ -37,9 +38,9 @@ pub(super) struct KeySets {
 struct Kept {
     fetched: Instant,
     due: Instant,
-    /// As JSON; the last that there was.
+    /// The key set as JSON, from the last successful fetch.
     text: Option<String>,
-    /// When it was last said that they cannot be had.
+    /// When a failure to fetch this key set was last logged.
     told: Option<Instant>,
 }
 
@@ -54,13 +55,13 @@ impl KeySets {
         self.version.subscribe()
     }
 
-    /// Those of these URLs that are known.
+    /// Returns the cached key sets for `urls` as JSON, keyed by URL. Skips URLs that have not been fetched yet.
     pub(super) fn of<'a>(&self, urls: impl Iterator<Item = &'a str>) -> BTreeMap<String, String> {
         let kept = self.kept.lock();
         urls.filter_map(|url| Some((url.to_owned(), kept.get(url)?.text.clone()?))).collect()
     }
 
-    /// Fetches these sets again soon: a proxy has seen a token that they do not verify.
+    /// Schedules an early refetch of the key sets at `urls`, because a proxy has seen a token that they do not verify.
     pub(super) fn mark_stale(&self, urls: &[String]) {
         for url in urls {
             if let Some(known) = self.kept.lock().get_mut(url) {
@@ -69,7 +70,7 @@ impl KeySets {
         }
     }
 
-    /// Asks for those that are due.
+    /// Fetches the key sets in `wanted` that are due, and evicts key sets that are not in `wanted`.
     async fn refresh(&self, wanted: BTreeSet<String>) {
         self.kept.lock().retain(|url, _| wanted.contains(url));
         join_all(wanted.into_iter().map(|url| self.refresh_one(url))).await;
@@ -94,7 +95,7 @@ impl KeySets {
                     self.version.send_modify(|version| *version += 1);
                 }
             }
-            // Those of before may still be good.
+            // Retain the cached keys after a failed fetch: they may still be valid.
             Err(reason) => {
                 known.due = now + PROVIDER_RETRY;
                 if known.told.is_some_and(|told| now - told < TELLING) {
@@ -123,7 +124,7 @@ impl KeySets {
 // === impl Proxies ===
 
 impl Proxies {
-    /// Has the keys that load balancers name, for ever.
+    /// Keeps the key sets that load balancers refer to up to date. Runs until the future is dropped.
     pub async fn follow_key_sets(self) {
         loop {
             let view = self.consensus.view();

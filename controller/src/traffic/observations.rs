@@ -1,7 +1,8 @@
-//! Sends the leader what proxies report and what tasks use, and asks it for the health of targets.
+//! Sends proxy reports and task resource usage to the leader, and queries the leader for target health.
 //!
-//! These calls are separate from the liveness call, so their size, slowness or failure disconnects nobody. Statuses of proxies are sent again
-//! after a failure. Samples and counters are not: they are lost for that second, and never counted twice.
+//! These calls are separate from the liveness call, so a large, slow or failed call disconnects no session. Proxy
+//! statuses are resent after a failure. Samples and counters are not: that second's data is lost, and nothing is
+//! counted twice.
 
 use std::time::Duration;
 
@@ -18,24 +19,24 @@ use crate::limits::OBSERVATION_BYTES;
 use crate::raft::Consensus;
 use crate::samples::{News, Samples};
 
-/// How soon a change of a target or an acknowledgement is sent.
+/// The interval at which urgent changes are sent to the leader: target health, and acknowledgements of routing tables.
 const URGENT: Duration = Duration::from_millis(200);
 
-/// How often everything else is.
+/// The interval at which non-urgent observations, such as counters and usage samples, are sent to the leader.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// How long the leader may take to respond.
+/// The timeout for a call to the leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The health of targets, for API requests on any controller.
 pub struct Targets {
-    /// What this controller has heard.
+    /// The proxy reports that this controller has received.
     pub heard: Heard,
-    /// To reach the leader.
+    /// Used to find and call the leader.
     pub consensus: Consensus,
 }
 
-/// Reports until it is dropped.
+/// Periodically sends proxy statuses, counters and usage samples to the leader. Runs until the future is dropped.
 pub async fn report(proxies: Proxies, heard: Heard, samples: Samples) {
     let mut ticks = interval(URGENT);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -70,7 +71,8 @@ fn take(proxies: &Proxies, of_all: bool) -> ReportObservationsRequest {
     ReportObservationsRequest { proxies: statuses, ..ReportObservationsRequest::default() }
 }
 
-/// Sends statuses first, because deployments wait for them. A status that is lost shows in the next one, whose base the leader lacks.
+/// Sends observations to the leader, proxy statuses first because deployments wait for them. The leader detects a lost
+/// status when the next one refers to a base version that it lacks.
 async fn send(proxies: &Proxies, leader: &str, news: News, is_due: bool) {
     let mut requests = vec![take(proxies, is_due)];
     if is_due {
@@ -87,7 +89,7 @@ async fn send(proxies: &Proxies, leader: &str, news: News, is_due: bool) {
     }
 }
 
-/// Requests of about [`OBSERVATION_BYTES`].
+/// Packs usage samples and counters into requests of about [`OBSERVATION_BYTES`] each.
 fn pack(news: News, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest> {
     let mut requests = Vec::new();
     let (mut request, mut bytes) = (ReportObservationsRequest { hosts: news.hosts, ..Default::default() }, 0);
@@ -110,7 +112,8 @@ fn pack(news: News, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest>
     requests
 }
 
-/// The call that every version understands, without any liveness in it.
+/// Sends full proxy reports and usage samples with the `ReportSessions` call, which every controller version supports.
+/// The request carries no liveness data.
 async fn send_whole(proxies: &Proxies, heard: &Heard, leader: &str, news: News) {
     let request = ReportSessionsRequest {
         controller_id: proxies.consensus.id().get(),

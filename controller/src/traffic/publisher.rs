@@ -1,4 +1,5 @@
-//! Keeps the routing table of each region that has proxy sessions here, and wakes the sessions that a change affects.
+//! Maintains the routing table of each region that has proxy sessions on this controller, and wakes the sessions that a
+//! change affects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,37 +19,39 @@ use tokio::time::{Instant, sleep};
 
 use super::{Proxies, heartbeat};
 
-/// Changes within this time become one update.
+/// Routing changes within this interval are batched into one update.
 const PACE: Duration = Duration::from_millis(50);
 
-/// How often the table is checked for a handover that has timed out.
+/// The interval between checks of the routing table for a handover that has timed out.
 const HANDOVER_POLL: Duration = Duration::from_millis(500);
 
-/// How long a table outlives its last session. Rendering it anew would stall a thread just when all proxies reconnect.
+/// How long a region's routing table is retained after its last session ends. Rebuilding it would stall a thread just
+/// when all proxies reconnect.
 const LINGER: Duration = Duration::from_secs(60);
 
-/// What a proxy should have.
+/// The routing table and settings that a proxy should have.
 #[derive(Clone, Debug)]
 pub(super) struct Desired {
     pub(super) revision: Revision,
     pub(super) table: Table,
     pub(super) proxy: Arc<Subscriber>,
     pub(super) settings: Arc<Settings>,
-    /// Its virtual IPs.
+    /// The virtual IPs assigned to the proxy.
     pub(super) addresses: Vec<String>,
 }
 
-/// What all proxies of a region have besides entries.
+/// The settings that all proxies of a region share, apart from the routing entries.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Settings {
     pub(super) common: pb::Table,
     pub(super) tunnel_port: Option<u16>,
     pub(super) key_generation: u32,
-    /// Whether all controllers can handle the reports of proxies that get updates.
+    /// Whether proxies may receive incremental updates. This requires that all controllers can handle the reports of
+    /// such proxies.
     pub(super) allows_updates: bool,
 }
 
-/// The publisher's end of a session.
+/// The publisher's handle to one proxy session.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) region: Option<Region>,
@@ -59,7 +62,7 @@ pub(super) struct Slot {
     pub(super) progress: Arc<Progress>,
 }
 
-/// How current a proxy's table is.
+/// Tracks how up to date a proxy's routing table is.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<Revisions>);
 
@@ -67,22 +70,23 @@ pub(super) struct Progress(Mutex<Revisions>);
 struct Revisions {
     /// The revision up to which the publisher has woken the affected sessions.
     published: Arc<AtomicU64>,
-    /// When it last woke this session.
+    /// The revision at which the publisher last woke this session.
     due: Revision,
-    /// What the session has compared with the proxy's table. `None` before its first message.
+    /// The latest revision that the session has compared with the proxy's table. `None` before the session's first
+    /// message.
     compared: Option<Revision>,
-    /// Of the last update that was needed.
+    /// The revision of the last update that was sent to the proxy.
     sent: Revision,
     acknowledged: Revision,
     has_whole_tables: bool,
 }
 
-/// The table and the sessions of one region.
+/// The routing table and the proxy sessions of one region.
 #[derive(Default)]
 struct Publication {
     routes: Routes,
     settings: Arc<Settings>,
-    /// Virtual IPs by the id of their proxy.
+    /// The assigned virtual IPs, keyed by proxy id.
     addresses: BTreeMap<String, Vec<String>>,
     key_sets: Option<u64>,
     slots: Vec<Slot>,
@@ -95,7 +99,8 @@ type Publications = BTreeMap<Option<Region>, Publication>;
 // === impl Progress ===
 
 impl Progress {
-    /// The session is about to send what the proxy lacks of `revision`, if anything.
+    /// Records that the session has compared `revision` with the proxy's table, and whether it is about to send a
+    /// message for it.
     pub(super) fn advance(&self, revision: Revision, has_message: bool, has_whole_tables: bool) {
         let mut known = self.0.lock();
         (known.compared, known.has_whole_tables) = (Some(revision), has_whole_tables);
@@ -104,12 +109,13 @@ impl Progress {
         }
     }
 
-    /// Returns whether the acknowledgement is new.
+    /// Records the revision that the proxy has acknowledged, and returns whether it changed.
     pub(super) fn acknowledge(&self, revision: Revision) -> bool {
         std::mem::replace(&mut self.0.lock().acknowledged, revision) != revision
     }
 
-    /// The revision up to which the proxy has every change. It advances without messages while no change affects the proxy.
+    /// Returns the revision up to which the proxy has every change. While no change affects the proxy, the revision
+    /// advances without any message.
     pub(super) fn revision(&self) -> Revision {
         let known = self.0.lock();
         let is_settled = known.compared >= Some(known.due) && known.acknowledged >= known.sent;
@@ -129,7 +135,8 @@ impl Proxies {
         let (mut views, mut keys) = (self.consensus.feed().views(), self.key_sets.versions());
         let mut regions = Publications::new();
         loop {
-            // Before the view is read: a session has waited for a revision, and must not get an older one.
+            // Pick up new sessions before reading the view: each has waited for a linearizable revision, and must not
+            // get an older one.
             for slot in std::mem::take(&mut *self.joining.lock()) {
                 let region = regions.entry(slot.region.clone()).or_default();
                 slot.progress.0.lock().published = Arc::clone(&region.published);
@@ -146,13 +153,13 @@ impl Proxies {
             }
             sleep(PACE).await;
             tokio::select! {
-                // Cancel-safe: a change that was not seen is seen the next time.
+                // Cancel-safe: an unseen change is still reported by the next call.
                 changed = views.changed() => if changed.is_err() { return },
-                // As above.
+                // Cancel-safe: an unseen key set change is still reported by the next call.
                 _ = keys.changed() => {}
-                // Cancel-safe: every round looks for new sessions.
+                // Cancel-safe: every iteration checks for new sessions.
                 () = self.joined.notified() => {}
-                // Cancel-safe: it only wakes the loop.
+                // Cancel-safe: the timer only wakes the loop.
                 () = sleep(HANDOVER_POLL), if has_handovers => {}
             }
         }
@@ -186,7 +193,7 @@ impl Proxies {
 // === impl Publication ===
 
 impl Publication {
-    /// `here` is the region's part of `view`.
+    /// Updates the region's routing table, and wakes the affected sessions. `here` is the region's part of `view`.
     fn update(&mut self, proxies: &Proxies, view: &View, here: &State, key_sets: u64) {
         let (old, revision) = (self.routes.table().clone(), view.revision());
         let unseal = |it: &Certificate| {

@@ -1,6 +1,7 @@
-//! What the leader has heard of all proxies. A new leader starts with nothing, and the other controllers send everything again.
+//! The leader's record of the reports and liveness of all proxies. A new leader starts empty, and the other controllers
+//! resend everything.
 //!
-//! Liveness has a lock of its own, so the liveness call never waits for a planner.
+//! Liveness has a separate lock, so the liveness call never waits for a planner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +22,16 @@ use tokio::time::Instant;
 use super::counters::Counters;
 use crate::limits::PROXY_SILENCE;
 
-/// How long a new leader waits for the reports of all controllers. Three reports fit into it.
+/// How long a new leader waits for the reports of all controllers. Long enough for three reports.
 const WINDOW: Duration = Duration::from_secs(4);
 
-/// How often the counters of deleted target groups and load balancers are dropped.
+/// The interval at which the counters of deleted target groups and load balancers are dropped.
 const SWEEP: Duration = Duration::from_secs(600);
 
-/// A proxy that was silent for longer has no address any more. Four beats fit into it.
+/// A proxy loses its virtual IPs after this long without a heartbeat, which is four heartbeat intervals.
 const LOST: Duration = Duration::from_secs(1);
 
-/// See the module. Cheap to clone; clones are the same.
+/// The proxy reports and heartbeats that the leader has received. Cheap to clone; clones share the data.
 #[derive(Clone, Debug)]
 pub struct Heard {
     liveness: Arc<Mutex<Liveness>>,
@@ -40,9 +41,10 @@ pub struct Heard {
 #[derive(Debug)]
 struct Liveness {
     since: Instant,
-    /// By proxy: when it was last heard, and its region.
+    /// When each proxy was last heard from, and its region, keyed by proxy id.
     proxies: BTreeMap<String, (Instant, String)>,
-    /// By proxy, where there are virtual IPs: when it was there, and who it is.
+    /// The latest heartbeat of each proxy and its time, keyed by proxy id. Heartbeats are sent only while virtual IPs
+    /// exist.
     beats: BTreeMap<String, (Instant, pb::Beat)>,
 }
 
@@ -50,27 +52,28 @@ struct Liveness {
 struct Reports {
     sources: BTreeMap<String, Source>,
     regions: BTreeMap<String, Region>,
-    /// On a follower below feature level 17: the leader's last response.
+    /// The proxy reports in the leader's last response, and when it arrived. Used only on a follower below feature
+    /// level 17.
     relayed: Option<(Instant, Vec<pb::Report>)>,
 }
 
-/// A live proxy.
+/// The leader's record of one live proxy.
 #[derive(Debug)]
 struct Source {
     region: String,
     host: String,
     heard: Instant,
-    /// Of its last status; 0 without one.
+    /// The version of the proxy's last status, or 0 if it has none.
     version: u64,
     proofs: Vec<String>,
-    /// Below feature level 17: its last report, for the counters.
+    /// The proxy's last full report, for computing counter increases. Used only below feature level 17.
     whole: Option<pb::Report>,
 }
 
 #[derive(Debug, Default)]
 struct Region {
     planner: Planner,
-    /// Since this controller became the leader.
+    /// The request totals since this controller became the leader.
     counters: Counters,
     swept: Option<Instant>,
 }
@@ -84,14 +87,14 @@ impl Default for Heard {
 }
 
 impl Heard {
-    /// Makes a call that needs the reports, on a blocking thread. The planner can hold their lock for longer than an election timeout,
-    /// and callers that waited for it on Raft's threads would cost a new leader its term.
+    /// Runs `call` on a blocking thread. The planner can hold the lock on the reports for longer than an election
+    /// timeout, and callers that waited for it on Raft's threads would cost a new leader its term.
     pub async fn unblocked<T: Send + 'static>(&self, call: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let heard = self.clone();
         crate::compute::run_now(move || call(&heard)).await
     }
 
-    /// Forgets everything: a new leader has heard of nobody yet.
+    /// Clears all reports and heartbeats, so that a new leader starts empty.
     pub fn reset(&self) {
         *self.liveness.lock() = Liveness::new();
         *self.reports.lock() = Reports::default();
@@ -108,7 +111,8 @@ impl Heard {
         }
     }
 
-    /// Records statuses and increases of counters. Returns the proxies whose next status has to be whole.
+    /// Records proxy statuses and counter increases. Returns the ids of the proxies whose next status must be a full
+    /// one.
     pub fn observe(&self, statuses: Vec<ProxyStatus>, counters: &[pb::Report]) -> Vec<String> {
         let mut reports = self.reports.lock();
         for report in counters {
@@ -117,7 +121,7 @@ impl Heard {
         statuses.into_iter().filter_map(|status| reports.hear(status).err()).collect()
     }
 
-    /// Records whole reports, which followers send below feature level 17.
+    /// Records full proxy reports, which followers send below feature level 17.
     pub fn hear(&self, all: Vec<pb::Report>) {
         let mut reports = self.reports.lock();
         for mut report in all {
@@ -147,12 +151,12 @@ impl Heard {
         }
     }
 
-    /// On a follower below feature level 17: stores the leader's response.
+    /// Stores the proxy reports from the leader's response. Used on a follower below feature level 17.
     pub(super) fn relay(&self, reports: Vec<pb::Report>) {
         self.reports.lock().relayed = Some((Instant::now(), reports));
     }
 
-    /// That response, if it is recent.
+    /// Returns the proxy reports from the leader's last response, or an empty list if that response is stale.
     pub(super) fn relayed(&self) -> Vec<pb::Report> {
         let reports = self.reports.lock();
         reports
@@ -163,7 +167,8 @@ impl Heard {
             .collect()
     }
 
-    /// That proxies are there, as the controllers say that have their sessions. Who has just moved on is still told of by the one before.
+    /// Records proxy heartbeats from the controllers that hold their sessions. The newest heartbeat wins, because a
+    /// proxy that has just reconnected is still reported by its previous controller.
     pub fn beat(&self, beats: Vec<pb::Beat>) {
         let now = Instant::now();
         let mut heard = self.liveness.lock();
@@ -177,7 +182,8 @@ impl Heard {
         }
     }
 
-    /// One report for each region, with the health of the targets of one group. An empty ARN selects all groups.
+    /// Returns one report per region, with the target health of the target group `arn`. An empty ARN selects all target
+    /// groups.
     pub fn targets(&self, arn: &str) -> Vec<pb::Report> {
         let report = |(name, region): (&String, &Region)| pb::Report {
             targets: region.planner.summary(arn),
@@ -186,7 +192,8 @@ impl Heard {
         self.reports.lock().regions.iter().map(report).collect()
     }
 
-    /// One report for each region, with the sums of all counters and optionally the health of all targets. Its lists are sorted by ARN.
+    /// Returns one report per region, with the totals of all counters and optionally the health of all targets. Each
+    /// report's lists are sorted by ARN.
     pub fn totals(&self, with_targets: bool) -> Vec<pb::Report> {
         let report = |(name, region): (&String, &Region)| pb::Report {
             targets: if with_targets { region.planner.summary("") } else { Vec::new() },
@@ -195,7 +202,8 @@ impl Heard {
         self.reports.lock().regions.iter().map(report).collect()
     }
 
-    /// The number of requests to each target group of a service, as one report. None without a proxy.
+    /// Returns one report with the request count of each target group of a service, or no report if the region has no
+    /// proxy.
     pub fn requests(&self, view: &State, key: &ServiceKey) -> Vec<pb::Report> {
         let (reports, name) = (self.reports.lock(), &view.scope().region);
         let region = reports.regions.get(name).filter(|region| !region.planner.votes.is_empty());
@@ -210,14 +218,15 @@ impl Heard {
         vec![pb::Report { target_groups, ..Counters::default().report(name) }]
     }
 
-    /// Whether a region has proxies, and all of them respond to this ACME challenge.
+    /// Returns whether a region has proxies, and all of them serve the ACME challenge `token`.
     pub fn has_proof(&self, region: &str, token: &str) -> bool {
         let reports = self.reports.lock();
         let mut here = reports.sources.values().filter(|source| source.region == region).peekable();
         here.peek().is_some() && here.all(|source| source.proofs.iter().any(|known| known == token))
     }
 
-    /// Plans the target health of a region. The plan is empty as long as some proxies may not have been heard yet.
+    /// Plans the target health of a region. A new leader returns an empty plan until all proxies have had time to
+    /// report.
     pub fn plan(&self, view: &State, level: u32, now: Timestamp) -> Plan {
         let mut reports = self.reports.lock();
         let liveness = self.liveness.lock();
@@ -237,7 +246,8 @@ impl Heard {
         plan
     }
 
-    /// The proxies of a region that can have addresses now; nothing as long as some may not have been heard yet.
+    /// Returns the proxies of a region that have a recent heartbeat, as candidates for virtual IPs. A new leader
+    /// returns `None` until all proxies have had time to report.
     pub fn live(&self, view: &State) -> Option<Vec<Live>> {
         let heard = self.liveness.lock();
         if heard.since.elapsed() <= LOST {
@@ -271,11 +281,13 @@ impl Liveness {
 // === impl Reports ===
 
 impl Reports {
-    /// Fails with the proxy's id if the status does not fit what is known.
+    /// Applies a proxy's status. Returns the proxy's id as the error if the status is stale, or is a delta on a version
+    /// that the leader lacks.
     fn hear(&mut self, status: ProxyStatus) -> Result<(), String> {
         let (id, heard, is_whole) = (status.proxy_id, ago(status.silent_ms), status.base == 0);
         if is_whole {
-            // The proxy has moved, and its previous controller has not noticed yet.
+            // Ignore a stale status: the proxy has reconnected elsewhere, and its previous controller has not noticed
+            // yet.
             if self.sources.get(&id).is_some_and(|known| known.version != 0 && known.heard > heard) {
                 return Err(id);
             }
@@ -340,7 +352,7 @@ mod tests {
         assert!(heard.live(&view).is_none(), "others may not have been heard yet");
         advance(Duration::from_millis(1_100)).await;
         heard.beat(vec![beat("a", 100), beat("b", 2_000)]);
-        // It has come to another controller, and the one before has not noticed yet.
+        // A stale heartbeat: proxy `a` has reconnected elsewhere, and its previous controller has not noticed yet.
         heard.beat(vec![beat("a", 1_200)]);
         let live = heard.live(&view).expect("time enough");
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);

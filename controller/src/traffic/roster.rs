@@ -1,4 +1,4 @@
-//! The proxies that have their session on this controller, and what the leader has yet to hear of them.
+//! The proxies that have a session on this controller, and their changes that have not been sent to the leader yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,38 +13,38 @@ use super::counters::Counters;
 use super::publisher::Progress;
 use crate::limits::{OBSERVATION_BYTES, PROXY_SILENCE};
 
-/// The longest that a proxy which is being restarted may ask to be waited for.
+/// The maximum grace period that a restarting proxy may request.
 const RESTART: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The state of the proxies that are connected to this controller.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     proxies: BTreeMap<String, Known>,
-    /// Increases that the leader has not been sent, by region.
+    /// The counter increases that have not been sent to the leader yet, keyed by region.
     counters: BTreeMap<String, Counters>,
 }
 
-/// A proxy that has its session here, or is about to come back.
+/// A proxy that has a session on this controller, or is restarting and expected to reconnect.
 #[derive(Debug)]
 struct Known {
-    /// Its last whole report.
+    /// The proxy's last full report.
     whole: pb::Report,
-    /// Identifies the session.
+    /// The routing progress of the proxy's current session. The pointer also identifies that session.
     progress: Arc<Progress>,
     heard: Instant,
     is_open: bool,
     back_by: Option<Instant>,
-    /// By group and address.
+    /// The health and its detail text for each target, keyed by target group and address.
     targets: BTreeMap<(String, String), (i32, String)>,
     proofs: Vec<String>,
     has_error: bool,
-    /// The targets that have changed since the last status.
+    /// The targets whose health has changed since the last status was sent to the leader.
     changed: BTreeSet<(String, String)>,
-    /// Whether the next status is urgent.
+    /// Whether the proxy has changes that must be sent to the leader promptly.
     has_news: bool,
-    /// Of the last status.
+    /// The version of the last status that was sent to the leader.
     version: u64,
-    /// Whether the leader is thought to have that version.
+    /// Whether the leader is assumed to have the status `version`. If not, the next status is a full one.
     is_synced: bool,
 }
 
@@ -55,7 +55,8 @@ impl Roster {
         self.proxies.len()
     }
 
-    /// Starts a session with its first report, and replaces an older session of the proxy. `version` is random.
+    /// Registers a session with its first report, replacing any older session of the same proxy. `version` is a random
+    /// initial status version.
     pub(super) fn open(&mut self, first: pb::Report, progress: Arc<Progress>, version: u64) {
         let mut known = Known {
             whole: pb::Report::default(),
@@ -68,7 +69,7 @@ impl Roster {
             has_error: false,
             changed: BTreeSet::new(),
             has_news: true,
-            // It is never 0, which means "whole".
+            // Never 0, because a base version of 0 marks a full status.
             version: version / 2 + 1,
             is_synced: false,
         };
@@ -77,7 +78,7 @@ impl Roster {
         self.proxies.insert(known.whole.proxy_id.clone(), known);
     }
 
-    /// Records a later report. Returns false if the session was replaced.
+    /// Records a report after a session's first. Returns `false` if a newer session has replaced this one.
     pub(super) fn hear(&mut self, id: &str, session: &Arc<Progress>, report: pb::Report) -> bool {
         let known = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session));
         let Some(known) = known else { return false };
@@ -87,7 +88,8 @@ impl Roster {
         }
         let back_within = Duration::from_millis(report.back_within_ms.into()).min(RESTART);
         known.back_by = (!back_within.is_zero()).then(|| known.heard + back_within);
-        // Under the same lock as the draining targets, so that no status has the revision without them.
+        // Record the revision under the same lock as the draining targets, so that no status contains the revision
+        // without those targets.
         known.has_news |= session.acknowledge(report.revision) || known.proofs != report.proofs;
         known.proofs.clone_from(&report.proofs);
         known.has_error = !report.error.is_empty();
@@ -102,7 +104,7 @@ impl Roster {
         true
     }
 
-    /// Ends a session.
+    /// Marks a proxy's session as closed, and removes disconnected proxies unless they are restarting.
     pub(super) fn close(&mut self, id: &str, session: &Arc<Progress>) {
         if let Some(known) = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session)) {
             known.is_open = false;
@@ -111,7 +113,7 @@ impl Roster {
         self.proxies.retain(|_, known| known.is_open || known.is_restarting(now));
     }
 
-    /// The proxies that are not silent, for the liveness call.
+    /// Returns the proxies that have reported recently, for the liveness call to the leader.
     pub(super) fn live(&self) -> Vec<pb::Beat> {
         let beat = |known: &Known| pb::Beat {
             proxy_id: known.whole.proxy_id.clone(),
@@ -122,7 +124,8 @@ impl Roster {
         self.proxies.values().filter(|known| known.is_live()).map(beat).collect()
     }
 
-    /// The proxies that may hold virtual IPs. One that is being restarted counts as present until it should be back.
+    /// Returns heartbeats for the proxies that may hold virtual IPs. A restarting proxy counts as present until its
+    /// grace period ends.
     pub(super) fn beats(&self) -> Vec<pb::Beat> {
         let now = Instant::now();
         let beat = |known: &Known| pb::Beat {
@@ -136,7 +139,8 @@ impl Roster {
         self.proxies.values().filter(|known| known.is_open || known.is_restarting(now)).map(beat).collect()
     }
 
-    /// The last whole report of each proxy, for a leader below feature level 17. They include the counters.
+    /// Returns the last full report of each proxy, for a leader below feature level 17. The reports include the
+    /// counters, so pending increases are cleared.
     pub(super) fn take_reports(&mut self) -> Vec<pb::Report> {
         self.counters.clear();
         for known in self.proxies.values_mut() {
@@ -146,7 +150,8 @@ impl Roster {
         self.proxies.values().filter(|known| known.is_live()).map(|known| known.whole.clone()).collect()
     }
 
-    /// The statuses of the proxies with news, or of all. They are cut off after [`OBSERVATION_BYTES`]; the rest is in the next call.
+    /// Returns the statuses of the proxies that have changes, or of all proxies if `of_all` is set. Stops after
+    /// [`OBSERVATION_BYTES`], and leaves the rest for the next call.
     pub(super) fn take_statuses(&mut self, of_all: bool) -> Vec<ProxyStatus> {
         let (mut statuses, mut bytes) = (Vec::new(), 0);
         for known in self.proxies.values_mut().filter(|known| known.is_live()) {
@@ -160,7 +165,7 @@ impl Roster {
         statuses
     }
 
-    /// The increases of counters since the last call, in parts of a bounded size.
+    /// Returns the counter increases since the last call, split into reports of bounded size.
     pub(super) fn take_counters(&mut self) -> Vec<pb::Report> {
         const GROUPS: usize = 1_000;
         let mut parts = Vec::new();
@@ -175,7 +180,7 @@ impl Roster {
         parts
     }
 
-    /// The leader lacks the last status of these proxies.
+    /// Schedules a full status for these proxies, because the leader lacks their last status.
     pub(super) fn resend(&mut self, ids: &[String]) {
         for id in ids {
             if let Some(known) = self.proxies.get_mut(id) {
@@ -204,7 +209,8 @@ impl Known {
         let mut seen = BTreeSet::new();
         for target in &report.targets {
             let key = (target.target_group.clone(), target.address.clone());
-            // A whole report may list a replaced target that is still draining after its successor.
+            // A full report may list a replaced, still draining target after its successor at the same address. Use the
+            // first entry.
             if !seen.insert(key.clone()) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! The way of reports from a session to the leader.
+//! Tests of how proxy reports travel from a session to the leader.
 
 use berth_model::core::time::Timestamp;
 use berth_model::state::State;
@@ -10,7 +10,7 @@ use tokio::time::advance;
 use super::*;
 use crate::limits::PROXY_SILENCE;
 
-/// A follower with one proxy, and the leader.
+/// A test fixture: a follower with one proxy, and the leader.
 struct Pair {
     roster: Roster,
     session: Arc<Progress>,
@@ -48,7 +48,7 @@ impl Pair {
         ));
     }
 
-    /// Returns the number of bytes.
+    /// Sends the follower's pending statuses to the leader, and returns their size in bytes.
     fn send(&mut self) -> usize {
         let statuses = self.roster.take_statuses(true);
         let bytes = statuses.iter().map(ProxyStatus::encoded_len).sum();

@@ -1,4 +1,4 @@
-//! The client against real servers on loopback, and against a scripted transport on paused time.
+//! Tests of the HTTP client against real servers on loopback, and against a scripted transport with paused time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,7 +16,7 @@ fn client(ca: Option<&str>, transport: Option<Arc<dyn Transport>>) -> Client {
     Client::new(Web::new(ca).unwrap(), Clock::manual(NOW_MS).0, transport).unwrap()
 }
 
-/// Responds 429 with this `Retry-After`, and counts the requests.
+/// A transport that responds 429 with the given `Retry-After` value, and counts the requests.
 #[derive(Debug)]
 struct Busy(&'static str, AtomicUsize);
 

@@ -1,7 +1,8 @@
-//! The way into a container from any controller: through the one that holds the session of its agent.
+//! Opens exec streams into containers from any controller, by relaying through the controller that has the agent's
+//! session.
 //!
-//! Who that is, is asked of all controllers at once, and the first that says so is the one. Asking is all that may be done
-//! twice: the conduit itself is opened once, on a connection of its own.
+//! All other controllers are queried at once, and the first that reports the session is used. Only that query may be
+//! repeated: the exec stream itself is opened once, on a dedicated connection.
 
 use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as agent;
@@ -22,18 +23,18 @@ use crate::line::{self, Line};
 use crate::raft::{Consensus, PeerClient};
 use crate::session::Sessions;
 
-/// The ways into containers through the sessions of all controllers.
+/// Opens exec streams into containers through whichever controller has the agent's session.
 pub(crate) struct Ways {
-    /// Those here.
+    /// The agent sessions on this controller.
     pub(crate) sessions: Sessions,
-    /// To reach the others.
+    /// Used to find and call the other controllers.
     pub(crate) consensus: Consensus,
 }
 
 // === impl Ways ===
 
 impl Ways {
-    /// The address of another controller that holds the session of an instance's agent.
+    /// Returns the address of another controller that has the session of the instance's agent.
     async fn elsewhere(&self, instance: InstanceId) -> Option<String> {
         let request = peer::HasSessionRequest { container_instance_id: instance.to_string() };
         self.who(|mut client| {
@@ -43,7 +44,7 @@ impl Ways {
         .await
     }
 
-    /// The address of another controller at which a session of AWS's plugin goes on.
+    /// Returns the address of another controller that has the data channel of a Session Manager plugin session.
     async fn with_channel(&self, session_id: &str) -> Option<String> {
         let request = peer::HasChannelRequest { session_id: session_id.to_owned() };
         self.who(|mut client| {
@@ -53,7 +54,7 @@ impl Ways {
         .await
     }
 
-    /// The address of the first of the others to say that it is the one.
+    /// Calls `is_it` on all other controllers at once, and returns the address of the first that responds with `true`.
     async fn who(
         &self,
         is_it: impl Fn(PeerClient) -> BoxFuture<'static, Result<bool, Status>>,
@@ -143,7 +144,7 @@ impl api::ConduitSource for Ways {
                 break;
             }
         }
-        // Whoever it was may be gone.
+        // The client may have disconnected already.
         let _ = sink.close().await;
         true
     }

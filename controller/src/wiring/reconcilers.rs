@@ -1,4 +1,4 @@
-//! The status of the reconcilers and jobs, read here or requested from the leader.
+//! The status of the reconcilers and jobs, read locally on the leader or requested from it.
 
 use berth_process::reconcile::Status;
 use berth_proto::admin::v1 as admin;
@@ -11,18 +11,18 @@ use crate::error::Unavailable;
 use crate::leader::Current;
 use crate::raft::Consensus;
 
-/// See the module.
+/// Provides the status of the reconcilers and background jobs to the API.
 pub(crate) struct Reconciling {
-    /// Those that run here, if this controller leads.
+    /// The reconcilers and jobs that run on this controller while it is the leader.
     pub(crate) current: Current,
-    /// To reach the leader otherwise.
+    /// Used to call the leader when this controller is a follower.
     pub(crate) consensus: Consensus,
 }
 
 // === impl Reconciling ===
 
 impl Reconciling {
-    /// `None` when this controller does not lead.
+    /// Returns the status of the local reconcilers and jobs, or `None` if this controller is not the leader.
     pub(super) fn here(&self) -> Option<Vec<admin::Reconciler>> {
         Some(self.current.statuses()?.into_iter().map(|status| self.render(status)).collect())
     }

@@ -1,4 +1,4 @@
-//! Finds what tasks use, on the controller that has their agent's session or on the leader.
+//! Reads the resource usage of tasks, from the controller that has their agent's session or from the leader.
 
 use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as agent;

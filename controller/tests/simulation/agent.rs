@@ -1,4 +1,4 @@
-//! A simulated agent. It speaks the session protocol, and its containers start and stop at once.
+//! A simulated agent. It speaks the session protocol, and its containers start and stop instantly.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(crate) const EXITING_IMAGE: &str = "exit";
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// See the module. Clones are the same.
+/// A simulated agent. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Agent {
     world: World,
@@ -37,7 +37,7 @@ pub(crate) struct Agent {
 #[derive(Default)]
 struct Host {
     generation: u64,
-    /// The group and the state of each task, by its id.
+    /// The group and the latest report of each task, keyed by task id.
     tasks: BTreeMap<String, (String, pb::TaskReport)>,
     started: u16,
     sequence: u64,
@@ -50,7 +50,7 @@ struct Host {
 // === impl Agent ===
 
 impl Agent {
-    /// An agent that is not connected yet.
+    /// Creates an agent that is not connected yet.
     pub(crate) fn new(world: &World, region: &str, number: u8) -> Self {
         let proof = Proof::new(world.dice());
         let resource = |name: &str| ecs::Resource {
@@ -74,7 +74,8 @@ impl Agent {
         Self { world: world.clone(), signer, hello, host: Rc::default() }
     }
 
-    /// The same as an agent of the first release, which takes neither names nor changes of the network.
+    /// Makes this agent behave like the first release, which supports neither DNS name updates nor task network
+    /// updates.
     pub(crate) fn of_first_release(mut self) -> Self {
         self.hello =
             pb::Hello { takes_names: false, takes_network_deltas: false, resume: None, ..self.hello };
@@ -98,7 +99,7 @@ impl Agent {
         &self.hello.container_instance_id
     }
 
-    /// Keeps a session open, at first with this controller.
+    /// Starts a background task that keeps a session open, trying the controller `first` first.
     pub(crate) fn start(self, first: usize) -> Self {
         let agent = self.clone();
         tokio::task::spawn_local(async move {
@@ -144,7 +145,7 @@ impl Agent {
         }
     }
 
-    /// While a host is cut off from all controllers, its containers keep running.
+    /// Cuts the agent off from all controllers, or reconnects it. Its containers keep running meanwhile.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         tracing::info!(host = self.hello.host_name, is_cut_off, "an agent's network changes");
         self.host.borrow_mut().is_cut_off = is_cut_off;
@@ -157,7 +158,7 @@ impl Agent {
         host.report(exited);
     }
 
-    /// How many tasks of a group, such as `service:web`, are running here.
+    /// Returns how many tasks of a group, such as `service:web`, are running on this agent.
     pub(crate) fn running(&self, group: &str) -> usize {
         self.host
             .borrow()
@@ -171,7 +172,7 @@ impl Agent {
         self.host.borrow().has_session
     }
 
-    /// How many sessions it has had.
+    /// Returns how many sessions this agent has opened so far.
     pub(crate) fn sessions(&self) -> usize {
         self.host.borrow().sessions
     }
@@ -188,7 +189,7 @@ impl Host {
 
     fn send(&self, message: Up) {
         if let Some(outbound) = &self.outbound {
-            // The next hello repeats what a broken session has lost.
+            // Ignore a failed send: the next session's `Hello` message repeats the lost state.
             drop(outbound.unbounded_send(pb::AgentMessage { message: Some(message) }));
         }
     }
@@ -227,7 +228,7 @@ impl Host {
         self.send(Up::ManifestReply(reply));
         let reports = tasks.iter().filter_map(|task| self.converge(task)).collect();
         self.report(reports);
-        // A task that still runs is only stopped once a controller has confirmed it.
+        // A running task that is missing from the manifest is stopped only after a controller confirms its removal.
         self.tasks.retain(|id, (_, task)| task.last_status == "RUNNING" || !removed.contains(id));
         removed.retain(|id| self.tasks.contains_key(id));
         if !removed.is_empty() {
@@ -239,7 +240,7 @@ impl Host {
         }
     }
 
-    /// Returns the task's state if it has changed.
+    /// Moves a task to its desired state, and returns its report if the state changed.
     fn converge(&mut self, task: &pb::ManifestTask) -> Option<pb::TaskReport> {
         let is_new = !self.tasks.contains_key(&task.task_id);
         self.started += u16::from(is_new);
@@ -283,7 +284,7 @@ fn running(task: &pb::ManifestTask, host_port: u16) -> pb::TaskReport {
     }
 }
 
-/// Returns the task's state unless it had stopped before.
+/// Marks a task as stopped and returns its report, or `None` if it had already stopped.
 fn exit(task: &mut pb::TaskReport) -> Option<pb::TaskReport> {
     if task.last_status == "STOPPED" {
         return None;

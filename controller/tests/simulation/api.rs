@@ -20,24 +20,24 @@ use crate::world::World;
 /// After this time the client tries the next controller.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a call is repeated.
+/// How long a failing call is retried.
 const RETRIES: Duration = Duration::from_secs(60);
 
 static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).unwrap());
 
-/// See the module. It stays with one controller until a call fails there.
+/// A gRPC client for the simulated controllers. It uses one controller until a call to it fails.
 pub(crate) struct Api {
     channels: Vec<Channel>,
     current: Cell<usize>,
     signer: Signer,
 }
 
-/// Decodes messages of one type.
+/// A gRPC codec for dynamic protobuf messages, which decodes the given message type.
 #[derive(Clone)]
 struct Dynamic(MessageDescriptor);
 
-/// The items of a repeated field, which is absent if it is empty.
+/// Returns the items of a repeated field. Protobuf's JSON form omits an empty one, which yields an empty slice.
 pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -59,7 +59,7 @@ impl Api {
         Self { signer: self.signer.in_region(Some(region)), ..self }
     }
 
-    /// Sends the next call to this controller.
+    /// Directs the next call to the given controller.
     pub(crate) fn at(&self, controller: usize) -> &Self {
         self.current.set(controller);
         self
@@ -79,7 +79,7 @@ impl Api {
         result
     }
 
-    /// Repeats a call while its error is temporary. Any other error fails the test.
+    /// Calls an operation, and retries while the error is temporary. Any other error fails the test.
     pub(crate) async fn must(&self, operation: &str, request: Value) -> Value {
         let began = Instant::now();
         loop {
@@ -93,7 +93,7 @@ impl Api {
         }
     }
 
-    /// Calls once, and returns the response if there is one. Only an error that is not temporary fails the test.
+    /// Calls an operation once. Returns `None` after a temporary error, and fails the test on any other error.
     pub(crate) async fn attempt(&self, operation: &str, request: Value) -> Option<Value> {
         match self.call(operation, request.clone()).await {
             Err(status) if !is_temporary(&status) => panic!("{operation} {request} failed: {status}"),
@@ -164,7 +164,8 @@ fn method(operation: &str) -> MethodDescriptor {
     methods.next().unwrap_or_else(|| panic!("there is no operation {operation}"))
 }
 
-/// An error with a source comes from the connection. A controller with a wrong clock finds every token expired.
+/// Returns whether a call is worth retrying. An error with a source is a connection error. `Unauthenticated` counts,
+/// because a controller with a wrong clock treats every token as expired.
 fn is_temporary(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::DeadlineExceeded, Code::Aborted, Code::Unauthenticated];
     status.source().is_some() || codes.contains(&status.code())

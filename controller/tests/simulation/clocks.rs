@@ -1,4 +1,4 @@
-//! The leader's clock is wrong for a while, and is then corrected.
+//! Scenarios in which the leader's clock is wrong for a while, and is then corrected.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn steps_of_hours_and_weeks_leave_time_schedules_and_secrets_intact() {
 fn a_stack_continues_while_the_leaders_clock_is_weeks_ahead() {
     scenario(3, async |world| {
         let (api, leader) = (world.api(), world.leader().await);
-        // Each resource waits for the one before, so most are created after the step.
+        // Each resource depends on the previous one, so most are created after the clock jump.
         let topic = |number: usize| {
             let before = Vec::from_iter(number.checked_sub(1).map(|before| format!("T{before}")));
             (format!("T{number}"), json!({"Type": "AWS::SNS::Topic", "DependsOn": before}))

@@ -1,4 +1,4 @@
-//! Changes of the leader and of the members.
+//! Scenarios with leader elections and membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,7 +53,7 @@ fn leaders_that_crash_during_a_scale_up_start_no_task_too_many() {
             json!({"service_name": "web", "task_definition": "web", "desired_count": 0}),
         )
         .await;
-        // Each leader gets a little further with its plan.
+        // Each successive leader gets a little further with the scale-up before it crashes.
         for (count, ticks) in [(20, 0), (40, 2), (60, 5)] {
             let leader = world.leader().await;
             api.at(leader).must("ecs.UpdateService", json!({"service": "web", "desired_count": count})).await;
@@ -78,7 +78,8 @@ fn leaders_that_crash_during_a_scale_up_start_no_task_too_many() {
 fn a_controller_that_starts_alone_waits_for_a_quorum() {
     scenario(3, async |world| {
         (0..3).for_each(|controller| world.crash(controller));
-        // It is the one with `--bootstrap`. This is longer than a proposal may take, and an exit fails the run.
+        // Controller 0 is the one with `--bootstrap`. Wait longer than a proposal may take: the run fails if the
+        // controller exits meanwhile.
         world.restart(0);
         sleep(Duration::from_secs(30)).await;
         world.heal();
@@ -113,7 +114,7 @@ fn no_fire_time_is_lost_or_run_twice_when_the_leader_crashes() {
             next_ms = Some(scheduled_ms + run["fire_times"].as_i64().unwrap() * 1_000);
             let started = tasks.remove(run["scheduled_at"].as_str().unwrap()).unwrap_or_default();
             assert_eq!(started, items(&run["task_arns"]), "{run}");
-            // Disabling the schedule ends a run that has not started.
+            // Disabling the schedule cancels a run that has not started yet.
             assert!(
                 run["status"] == "SUCCEEDED" || (started.is_empty() && run["reason"].is_string()),
                 "{run}"
@@ -198,7 +199,7 @@ fn a_new_leader_continues_the_queue_and_its_timeouts() {
     });
 }
 
-/// The ARNs of all tasks, by the command that they were started with.
+/// Returns the ARNs of all tasks, grouped by the command that they were started with.
 async fn tasks_by_command(api: &Api) -> BTreeMap<String, Vec<Value>> {
     let mut arns = Vec::new();
     for status in ["DESIRED_STATUS_RUNNING", "DESIRED_STATUS_STOPPED"] {

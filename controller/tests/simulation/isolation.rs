@@ -1,7 +1,7 @@
-//! Runs each seed in a process of its own, whose only source of randomness is the seed.
+//! Runs each seed in a separate process, whose only source of randomness is the seed.
 //!
-//! `Entropy` covers Berth's own choices. But the order of hash maps and of `select!` comes from `getrandom` and from a global counter in
-//! tokio. So this binary replaces `getrandom`, and a test starts the binary again for every run.
+//! `Entropy` covers Berth's own choices. But the order of hash maps and of `select!` comes from `getrandom` and from a
+//! global counter in tokio. So this binary replaces `getrandom`, and a test starts the binary again for every run.
 
 use std::cell::RefCell;
 use std::num::NonZero;
@@ -13,20 +13,20 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
-/// Tells a child process its seed.
+/// The environment variable that passes the seed to a child process.
 const CHILD_SEED: &str = "BERTH_SIMULATION_CHILD";
 
-/// The last line of a run that has passed.
+/// The line that a simulation run prints last if it passed.
 const PASSED: &str = "the run has passed";
 
-/// How much of its trace a failed run shows.
+/// The number of trace lines shown for a failed run.
 const TAIL_LINES: usize = 40;
 
 thread_local! {
     static RANDOM: RefCell<StdRng> = RefCell::new(StdRng::seed_from_u64(0));
 }
 
-/// The seeds in `BERTH_SEEDS`, which is a count or a range such as `17..18`.
+/// Returns the seeds in `BERTH_SEEDS`, which is a count or a range such as `17..18`.
 pub(crate) fn seeds(default: u64) -> Range<u64> {
     let text = std::env::var("BERTH_SEEDS").unwrap_or_default();
     match text.split_once("..") {
@@ -60,7 +60,7 @@ pub(crate) fn run_each(
     results.into_iter().flatten().collect()
 }
 
-/// Returns the trace if the run has passed.
+/// Runs a test with one seed in a child process. Returns the trace if the run passed.
 #[expect(clippy::print_stdout, reason = "the test runner shows it")]
 fn run_child(test: &str, seed: u64) -> Option<String> {
     let output = Command::new(std::env::current_exe().unwrap())
@@ -89,13 +89,13 @@ fn run_child(test: &str, seed: u64) -> Option<String> {
 
 #[expect(clippy::print_stdout, reason = "the parent process reads it")]
 fn run_here(seed: u64, run: Box<dyn FnOnce(u64) + Send>) -> ! {
-    // A controller contains most panics, but each one is a bug.
+    // A controller catches most panics, but each one is a bug, so make any panic fail the run.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
         std::process::exit(1);
     }));
-    // A new thread has not drawn its hash keys yet. Unoptimised futures need a large stack.
+    // Use a new thread, which has not generated its random `HashMap` keys yet. Unoptimised futures need a large stack.
     let running = thread::Builder::new().stack_size(64 << 20).spawn(move || {
         RANDOM.set(StdRng::seed_from_u64(seed));
         run(seed);
@@ -105,7 +105,7 @@ fn run_here(seed: u64, run: Box<dyn FnOnce(u64) + Send>) -> ! {
     std::process::exit(0)
 }
 
-/// Replaces the function of the C library, which the standard library links weakly for this purpose.
+/// Replaces the C library's `getrandom`, which the standard library links weakly for this purpose.
 ///
 /// # Safety
 /// `buffer` must be valid for writing `length` bytes.

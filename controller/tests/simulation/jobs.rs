@@ -1,4 +1,4 @@
-//! A panic or a hang in a background job affects one key.
+//! Tests that a panic or a hang in a background job affects only one of the job's keys.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -27,7 +27,7 @@ const GLOBAL_JOBS: [&str; 4] = ["metrics", "remote-write", "key-rotation", "blob
 const JOBS: [&str; 7] =
     ["hook", "alarm-action", "private-certificate", "stack", "image-expiry", "event-router", "delivery"];
 
-/// Each run has a process of its own.
+/// The fault that this run injects. A static is safe, because each run has its own process.
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
 
@@ -53,7 +53,7 @@ pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static,
     Box::pin(async move {
         match fault {
             None => {}
-            // Unlike `panic!`, this does not call the hook that ends the run.
+            // Unlike `panic!`, `resume_unwind` does not call the panic hook, which would fail the run.
             Some(Fault::Panic) => std::panic::resume_unwind(Box::new("planted")),
             Some(Fault::Hang) => std::future::pending().await,
         }
@@ -104,7 +104,7 @@ async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
     .await;
 }
 
-/// The job and the error of each quarantined key, by job.
+/// Returns the job name and the error of each quarantined key, sorted by job.
 async fn quarantined(api: &Api) -> Vec<(Value, Value)> {
     let (listed, mut found) = (api.must("admin.ListReconcilers", json!({})).await, Vec::new());
     for job in items(&listed["reconcilers"]) {

@@ -11,10 +11,10 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
 
-/// Responds badly while the servers are faulty.
+/// The URL of a simulated server that sends bad responses while faults are enabled.
 pub(crate) const FAULTY: &str = "http://faulty.test";
 
-/// Always responds well, so it must get every delivery.
+/// The URL of a simulated server that always responds successfully, so it must receive every delivery.
 pub(crate) const HEALTHY: &str = "http://healthy.test";
 
 /// The status, the `Retry-After` header and the body of bad responses.
@@ -33,7 +33,7 @@ const BAD: [(u16, &str, &[u8]); 12] = [
     (503, "-1", b""),
 ];
 
-/// See the module. Clones are the same.
+/// The simulated outside servers. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Outside(Arc<Mutex<Servers>>);
 
@@ -56,7 +56,7 @@ impl Outside {
         self.0.lock().is_faulty = is_faulty;
     }
 
-    /// The bodies that `url` has accepted and that contain `text`.
+    /// Returns the request bodies that `url` has accepted and that contain `text`.
     pub(crate) fn accepted(&self, url: &str, text: &str) -> Vec<String> {
         let servers = self.0.lock();
         let found = servers.accepted.iter().filter(|(at, body)| at == url && body.contains(text));

@@ -36,7 +36,7 @@ fn rollbacks_task_sets_express_and_codedeploy_need_pass_role() {
     });
 }
 
-/// Requests that each would run a task with a role.
+/// Returns operations and requests that would each run a task with an IAM role.
 async fn requests(admin: &Api) -> Vec<(&'static str, Value)> {
     let role = resources::role(admin, "ecs-tasks").await;
     let container = json!({"name": "main", "image": "web", "memory": 16});

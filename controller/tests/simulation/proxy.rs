@@ -1,4 +1,4 @@
-//! A simulated proxy. It follows the routing table, and finds every target healthy.
+//! A simulated proxy. It applies routing table updates, and reports every target as healthy.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,13 +16,13 @@ use crate::world::World;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// See the module. Clones are the same.
+/// A simulated proxy. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Proxy {
     world: World,
     region: &'static str,
     number: u8,
-    /// By the key of their entry.
+    /// The target groups, keyed by the key of their routing table entry.
     groups: Rc<RefCell<BTreeMap<u64, pb::TargetGroup>>>,
     has_session: Rc<Cell<bool>>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Proxy {
 // === impl Proxy ===
 
 impl Proxy {
-    /// Starts the proxy on the host of the agent with this number. It tries the controller `first` first.
+    /// Starts a proxy on the host of the agent `number`. It connects to the controller `first` before trying others.
     pub(crate) fn start(world: &World, region: &'static str, number: u8, first: usize) -> Self {
         let proxy =
             Self { world: world.clone(), region, number, groups: Rc::default(), has_session: Rc::default() };
@@ -49,7 +49,7 @@ impl Proxy {
         self.has_session.get()
     }
 
-    /// How many targets get traffic.
+    /// Returns how many targets are in the proxy's routing table.
     pub(crate) fn targets(&self) -> usize {
         self.groups.borrow().values().map(|group| group.targets.len()).sum()
     }
@@ -61,7 +61,7 @@ impl Proxy {
         let mut client = ProxiesClient::with_interceptor(self.world.channel(controller), signer);
         let mut tables = timeout(HEARTBEAT * 3, client.session(reports)).await.ok()?.ok()?.into_inner();
         self.has_session.set(true);
-        // It has sent no digests, so the first update has every entry.
+        // The proxy has sent no digests, so the first update contains every routing entry.
         let mut groups = BTreeMap::new();
         loop {
             let Ok(table) = timeout(HEARTBEAT, tables.message()).await else {

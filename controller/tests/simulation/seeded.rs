@@ -1,4 +1,4 @@
-//! Random faults during the mixed [`workload`](crate::workload).
+//! Injects random faults while the mixed [`workload`](crate::workload) runs.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::world::{Setup, World, simulate};
 const DEFAULT_SEEDS: u64 = 2;
 const DAY_S: i64 = 24 * 3_600;
 
-/// From a step that tokens tolerate to one that outlasts a recovery window.
+/// Clock jumps in seconds, from one that tokens tolerate to one that is longer than a secret's recovery window.
 const CLOCK_STEPS_S: [i64; 8] = [20, 300, 7_200, 30 * DAY_S, -20, -300, -7_200, -30 * DAY_S];
 
 #[test]
@@ -63,7 +63,7 @@ fn inject(world: &World, agents: &[Agent]) {
             world.restart(one);
         }
         2 => {
-            // A power cut.
+            // Simulate a power cut: all controllers crash and restart together.
             (0..3).for_each(|controller| world.crash(controller));
             (0..3).for_each(|controller| world.restart(controller));
         }

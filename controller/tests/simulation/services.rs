@@ -1,4 +1,4 @@
-//! Services whose tasks depend on a capacity provider or on a target group.
+//! Scenarios with services whose tasks depend on a capacity provider or on a target group.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -60,7 +60,8 @@ fn target_health_lists_the_tasks_of_an_earlier_revision_in_their_own_group() {
             Ok(())
         })
         .await;
-        // No new task starts, so the service still runs a revision whose group it no longer names.
+        // With the agent cut off, no new task starts, so the service keeps running a revision whose target group it has
+        // replaced.
         agent.set_cut_off(true);
         let balancer = json!({"target_group_arn": new, "container_name": "main", "container_port": 80});
         api.must("ecs.UpdateService", json!({"service": "web", "load_balancers": {"items": [balancer]}}))

@@ -1,4 +1,4 @@
-//! Agent sessions during elections, and the timer that declares a host lost.
+//! Scenarios with agent sessions during elections, and with the timer that declares a host lost.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ fn a_new_session_waits_a_second_for_a_leader() {
     scenario(3, async |world| {
         let survivor = (world.leader().await + 1) % 3;
         world.others(survivor).for_each(|other| world.crash(other));
-        // It has missed its leader by then, but does not count as cut off yet.
+        // After this delay the surviving controller has noticed that its leader is down, but does not count as
+        // partitioned yet.
         sleep(Duration::from_millis(1_500)).await;
         let began = Instant::now();
         let status = Agent::new(&world, HOME, 1).connect(survivor).await.unwrap_err();
@@ -45,7 +46,7 @@ fn a_session_outlives_the_leader_that_had_its_reports() {
             Ok(())
         };
         until("it runs", async || has_status("RUNNING").await).await;
-        // The follower forwards the report, and never learns what became of it.
+        // The follower forwards the agent's report to the leader, and never receives the response.
         world.others(leader).for_each(|other| world.delay(leader, other));
         agent.exit_all();
         until("the report is recorded", async || has_status("STOPPED").await).await;
@@ -70,7 +71,8 @@ fn a_leader_without_a_quorum_ends_its_sessions() {
         world.crash(1 - leader);
         let began = Instant::now();
         await_sessions(false).await;
-        // Their hosts must be able to reach another controller before they are declared lost.
+        // The sessions must end early enough for their agents to reach another controller before the hosts are declared
+        // lost.
         assert!(began.elapsed() < Duration::from_secs(10), "ended after {:?}", began.elapsed());
         world.heal();
         await_sessions(true).await;

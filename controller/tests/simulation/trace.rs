@@ -13,7 +13,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 static EXPECTED: OnceLock<&'static str> = OnceLock::new();
 static ELAPSED_MS: AtomicU64 = AtomicU64::new(0);
 
-/// turmoil runs each host in a span, whose id here is its position in `hosts` plus one.
+/// The tracing subscriber that prints a run's trace. turmoil runs each host in a span, whose id is the host's index in
+/// `hosts` plus one.
 #[derive(Default)]
 struct Trace {
     hosts: Mutex<Vec<String>>,
@@ -65,7 +66,7 @@ impl Subscriber for Trace {
         let host = self.hosts.lock().get(position).cloned().unwrap_or_default();
         let (ms, level) = (ELAPSED_MS.load(Ordering::Relaxed), *event.metadata().level());
         println!("{:3}.{:03} {} {level}{line}", ms / 1_000, ms % 1_000, host.trim_matches('"'));
-        // A wrong clock needs a person, and the simulation makes clocks wrong.
+        // Controllers log a wrong clock as an error for the operator, and the simulation skews clocks on purpose.
         let is_expected = line.contains("clock") || EXPECTED.get().is_some_and(|text| line.contains(text));
         assert!(level != Level::ERROR || is_expected, "a controller logged an error:{line}");
     }

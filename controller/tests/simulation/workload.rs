@@ -1,4 +1,4 @@
-//! A mixed workload, and what must hold for it during and after any faults.
+//! A mixed workload, and the invariants that must hold for it during and after any faults.
 //!
 //! [`world`](crate::world) and [`trace`](crate::trace) check the rest: no controller exits, panics or logs an error.
 
@@ -16,10 +16,10 @@ use crate::outside::HEALTHY;
 use crate::proxy::Proxy;
 use crate::world::{HOME, SECOND_REGION, World, until};
 
-/// How far a time in the state may be from the true time. A clock that is wrong by less cannot be told from a right one.
+/// How far a timestamp in the state may be from the true time. A smaller clock error cannot be detected.
 const TIME_TOLERANCE_MS: i64 = 60_000;
 
-/// See the module.
+/// A mixed workload across two regions, with a record of the writes that were acknowledged.
 pub(crate) struct Workload {
     world: World,
     regions: [Region; 2],
@@ -65,7 +65,7 @@ impl Workload {
         self.regions.iter().flat_map(|region| region.agents.clone()).collect()
     }
 
-    /// Sends random requests for this long.
+    /// Sends random requests for the given duration.
     pub(crate) async fn run(&mut self, time: Duration) {
         let began = Instant::now();
         while began.elapsed() < time {
@@ -76,7 +76,7 @@ impl Workload {
         }
     }
 
-    /// Returns what the request has written, if it was acknowledged.
+    /// Sends one random request. Returns the write to verify later, if the request made one and was acknowledged.
     async fn request(&self, name: String) -> Option<Write> {
         let region = self.world.any(&[0, 0, 1]);
         let (api, home) = (&self.regions[region].api, &self.regions[0].api);
@@ -110,7 +110,7 @@ impl Workload {
         }
     }
 
-    /// Also checks that cluster time is near the true time.
+    /// Writes an SSM parameter, and checks from its timestamp that cluster time is close to the true time.
     async fn put_parameter(&self, api: &Api, name: &str) -> Option<()> {
         api.attempt("ssm.PutParameter", json!({"name": name, "value": name, "type": "String"})).await?;
         if let Some(read) = api.attempt("ssm.GetParameter", json!({"name": name})).await {
@@ -142,7 +142,7 @@ impl Workload {
             Box::pin(self.check_writes()),
             Box::pin(self.check_timers(api, healed_ms)),
         );
-        // It fails if the secret was deleted before the end of its recovery window.
+        // This call fails if the secret was permanently deleted before the end of its recovery window.
         api.must("secretsmanager.RestoreSecret", json!({"secret_id": "deleted"})).await;
         let listed = api.must("admin.ListReconcilers", json!({})).await;
         assert!(!items(&listed["reconcilers"]).is_empty());
@@ -213,7 +213,7 @@ impl Region {
         Self { api, agents, proxy, target_group }
     }
 
-    /// A new deployment completes, and the controllers, the agents and the proxy agree on its tasks.
+    /// Checks that a new deployment completes, and that the controllers, the agents and the proxy agree on its tasks.
     async fn check_deployment(&self) {
         let request = json!({"service": "web", "desired_count": 2, "force_new_deployment": true});
         self.api.must("ecs.UpdateService", request).await;

@@ -35,16 +35,16 @@ pub(crate) const HOME: &str = "us-east-1";
 pub(crate) const SECOND_REGION: &str = "eu-west-1";
 pub(crate) const ACCOUNT: &str = "000000000000";
 
-/// Messages arrive between ticks. A shorter one makes every run more expensive.
+/// The length of a simulation step. Messages arrive between ticks. A shorter tick makes every run more expensive.
 const TICK: Duration = Duration::from_millis(10);
 
 /// 2027-01-15T07:59:40Z. Controllers compare their states at every tenth minute, so the first comparison is 20 s into a run.
 const START_UNIX_MS: i64 = 1_799_999_980_000;
 
-/// How long [`until`] waits, in simulated time.
+/// The timeout of [`until`], in simulated time.
 const DEADLINE: Duration = Duration::from_secs(180);
 
-/// See the module. Clones are the same.
+/// The simulated installation: its controllers, network, disks and clocks. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct World(Rc<Shared>);
 
@@ -61,7 +61,7 @@ struct Shared {
     setup: Setup,
     identity: ClusterIdentity,
     dice: Entropy,
-    /// The true time.
+    /// The simulation's reference clock, which is never skewed.
     clock: (Clock, ManualClock),
     machines: Vec<Machine>,
     outside: Outside,
@@ -70,7 +70,7 @@ struct Shared {
 
 type Fault = Box<dyn FnOnce(&mut Sim<'static>)>;
 
-/// What outlives a controller's process.
+/// The state of a simulated machine that survives a restart of its controller process.
 struct Machine {
     disk: MemoryDisk,
     longest_sync_ms: Arc<AtomicU64>,
@@ -82,12 +82,12 @@ struct Machine {
 
 struct Listener(TcpListener);
 
-/// Plays a scenario with this many controllers.
+/// Runs the test `script` against the given number of controllers, once for each seed.
 pub(crate) fn scenario(controllers: usize, script: impl AsyncFnOnce(World) + Send + 'static) {
     isolation::run_each(isolation::seeds(1), move |seed| simulate(seed, Setup::new(controllers), script));
 }
 
-/// Runs `script` once all controllers vote. Only call it inside [`isolation::run_each`].
+/// Runs `script` once all controllers are voters. Call this only inside [`isolation::run_each`].
 pub(crate) fn simulate(seed: u64, setup: Setup, script: impl AsyncFnOnce(World) + 'static) {
     trace::start();
     let mut sim = turmoil::Builder::new()
@@ -119,7 +119,7 @@ pub(crate) fn simulate(seed: u64, setup: Setup, script: impl AsyncFnOnce(World) 
     }
 }
 
-/// Polls until `check` succeeds. If it does not in time, the test fails with its last error.
+/// Polls until `check` succeeds. After a timeout, the test fails with the last error.
 pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
     let (began, mut pause) = (Instant::now(), Duration::from_millis(100));
     loop {
@@ -225,12 +225,12 @@ impl World {
         &self.0.dice
     }
 
-    /// One of `choices`, by the seed.
+    /// Picks one of `choices` with the seeded random number generator.
     pub(crate) fn any<T: Copy>(&self, choices: &[T]) -> T {
         choices[self.0.dice.below(choices.len() as u64) as usize]
     }
 
-    /// The true time.
+    /// Returns the simulation's true time, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> i64 {
         self.0.clock.0.unix_ms()
     }
@@ -247,7 +247,7 @@ impl World {
         Signer::new(id, secret, self.0.clock.0.clone())
     }
 
-    /// A new client with the administrator's key.
+    /// Returns a new API client that uses the administrator's access key.
     pub(crate) fn api(&self) -> Api {
         Api::new(self, self.signer(&self.0.identity.admin_key))
     }
@@ -280,7 +280,7 @@ impl World {
         self.0.faults.borrow_mut().push(Box::new(fault));
     }
 
-    /// Cuts a controller's power: its disk loses what is not synced.
+    /// Simulates a power cut on a controller: its disk loses all unsynced writes.
     pub(crate) fn crash(&self, controller: usize) {
         let machine = &self.0.machines[controller];
         if !machine.is_down.replace(true) {
@@ -311,19 +311,21 @@ impl World {
         self.inject(move |_| disk.tamper(replace));
     }
 
-    /// Drops all messages between two controllers. Their connections stay broken after the repair, until they time out.
+    /// Drops all messages between two controllers. After the network is repaired, their existing connections stay
+    /// broken until they time out.
     pub(crate) fn partition(&self, one: usize, other: usize) {
         info!(one, other, "FAULT: partition");
         self.inject(move |sim| sim.partition(name(one), name(other)));
     }
 
-    /// Delays all messages between two controllers until the repair, as TCP does during a short outage.
+    /// Holds back all messages between two controllers until the network is repaired, as TCP does during a short
+    /// outage.
     pub(crate) fn delay(&self, one: usize, other: usize) {
         info!(one, other, "FAULT: delay");
         self.inject(move |sim| sim.hold(name(one), name(other)));
     }
 
-    /// The same between a controller and all clients, agents and proxies.
+    /// Holds back all messages between a controller and all clients, agents and proxies, until the network is repaired.
     pub(crate) fn delay_clients(&self, controller: usize) {
         info!(controller, "FAULT: delay clients");
         self.inject(move |sim| sim.hold(name(controller), "test"));
@@ -350,7 +352,8 @@ impl World {
         self.0.machines[controller].longest_sync_ms.store(longest_sync_ms, Ordering::Relaxed);
     }
 
-    /// Makes one controller's clock wrong and all others right. No cluster can tell the time if most of its clocks are wrong.
+    /// Skews one controller's clock and corrects all others. A cluster cannot determine the time if most of its clocks
+    /// are wrong.
     pub(crate) fn step_clock(&self, controller: usize, offset_s: i64) {
         info!(controller, offset_s, "FAULT: clock step");
         for (number, machine) in self.0.machines.iter().enumerate() {
@@ -372,7 +375,7 @@ impl World {
 // === impl Machine ===
 
 impl Machine {
-    /// The longest sync of a healthy disk.
+    /// The maximum sync latency of a healthy disk, in milliseconds.
     const SYNC_MS: u64 = 4;
 
     fn new(dice: &Entropy) -> Self {

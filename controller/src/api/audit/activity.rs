@@ -1,7 +1,7 @@
-//! Which principal called which action on which resource, reads included.
+//! Records which principal called which action on which resource, including reads.
 //!
-//! Each combination is stored once in a period, however often it is called. Its position in the archive is its hash, so the
-//! copies of several controllers, or of one that restarted, are one record.
+//! Each combination is stored once per period, however often it is called. Its position in the archive is its hash, so
+//! duplicates from several controllers, or from a controller that restarted, collapse into one record.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// What was stored in the current periods.
+/// The (principal, action, resource) combinations that were already stored in the current periods.
 pub(super) struct Activities {
     allowed: Period,
     not_allowed: Period,
 }
 
-/// A record for the archive.
+/// An audit record to write to the log archive, with its log group and stream.
 pub(super) struct Entry {
     pub(super) group: u64,
     pub(super) stream: String,
@@ -34,7 +34,7 @@ pub(super) struct Entry {
 struct Period {
     group: u64,
     length_ms: i64,
-    /// For each principal, and in total.
+    /// The maximum number of records in a period: per principal, and in total.
     limits: (usize, usize),
     start_ms: i64,
     seen: HashMap<String, HashSet<u128>>,
@@ -51,7 +51,8 @@ impl Activities {
         }
     }
 
-    /// The record to store for a check, if it is the first of its kind in the period.
+    /// Returns the record to store for an authorisation check, or `None` if it is a repeat within the period or over
+    /// the limit.
     pub(super) fn note(&mut self, principal: &str, check: &Checked, now_ms: i64) -> Option<Entry> {
         let period =
             if check.verdict == Verdict::Allowed { &mut self.allowed } else { &mut self.not_allowed };

@@ -1,4 +1,4 @@
-//! A call, and its record in CloudTrail's format. Source: CloudTrail user guide, "CloudTrail record contents".
+//! An API call, and its record in CloudTrail's format. Source: CloudTrail user guide, "CloudTrail record contents".
 
 use berth_model::core::arn::Scope;
 use berth_model::iam::access_key::Role;
@@ -19,31 +19,31 @@ use super::redact::{self, HIDDEN};
 use super::resource;
 use super::source::Source;
 
-/// What is known of a call.
+/// The details of an API call from which its audit record is built.
 pub(super) struct Call {
     pub(super) subject: Subject,
     pub(super) source: Source,
     pub(super) principal: Option<Principal>,
-    /// The access key id that a caller named without proving to hold it.
+    /// The access key id that an unauthenticated caller claimed to have.
     pub(super) claimed_key: Option<String>,
-    /// None: the deployment's own.
+    /// The call's region. `None` means the installation's home region.
     pub(super) region: Option<String>,
     pub(super) request_id: Option<RequestId>,
     pub(super) time_ms: i64,
     pub(super) checks: Vec<Noted>,
-    /// Encoded, with its secrets. None if it was not read or is too large.
+    /// The encoded request, with its secrets not yet redacted. `None` if it was not read or is too large.
     pub(super) request: Option<Bytes>,
     pub(super) response: Option<Bytes>,
     pub(super) failure: Option<Failure>,
 }
 
-/// What was called.
+/// The operation or other occurrence that an audit record describes.
 pub(super) enum Subject {
     Operation(&'static Operation),
     /// The caller failed authentication before its operation was known.
     Unknown,
     ConsoleLogin,
-    /// The trail's own report of events that it did not record.
+    /// A summary event in which the audit trail reports the events that it did not record.
     NotRecorded(Value),
 }
 
@@ -53,11 +53,11 @@ pub(super) struct Failure {
     code: String,
     message: String,
     is_denial: bool,
-    /// The message cannot quote a value that the record hides.
+    /// Whether the message is known not to quote a value that the record hides.
     is_safe: bool,
 }
 
-/// A verdict as records spell it.
+/// Returns the name of a verdict in audit records.
 pub(super) const fn verdict(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Allowed => "Allowed",
@@ -66,12 +66,12 @@ pub(super) const fn verdict(verdict: Verdict) -> &'static str {
     }
 }
 
-/// At most [`TEXT_BYTES`] of a text.
+/// Truncates a string to at most [`TEXT_BYTES`].
 pub(super) fn truncated(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES)]
 }
 
-/// `role/NAME` or `user/NAME`.
+/// Returns a principal's short name: `role/NAME` or `user/NAME`.
 pub(super) fn principal_name(principal: &Principal, scope: &Scope) -> String {
     let arn = principal.arn(scope);
     match session(&arn) {
@@ -85,7 +85,7 @@ pub(super) fn last_segment(arn: &str) -> &str {
     arn.rsplit('/').next().unwrap_or_default()
 }
 
-/// Whether a principal is one of Berth's own processes.
+/// Returns whether a principal is one of Berth's own processes: an agent, a proxy or a controller.
 pub(super) fn is_internal(principal: &Principal) -> bool {
     matches!(principal.role, Role::Agent | Role::Proxy | Role::Peer)
 }
@@ -123,7 +123,8 @@ impl Failure {
         }
     }
 
-    /// The original message is dropped: that of a wrong signature can quote the request's headers.
+    /// Returns an authentication failure with a fixed message, because the message for a wrong signature can quote the
+    /// request's headers.
     pub(super) fn unauthenticated(code: String) -> Self {
         Self { code, message: "Failed authentication".to_owned(), is_denial: true, is_safe: true }
     }
@@ -156,7 +157,7 @@ impl Call {
         self.checks.iter().any(|(_, check)| check.verdict == verdict)
     }
 
-    /// Whether it failed for lack of credentials or permissions.
+    /// Returns whether the call failed for lack of credentials or permissions.
     pub(super) fn is_denial(&self) -> bool {
         matches!(self.subject, Subject::NotRecorded(_))
             || self
@@ -165,17 +166,18 @@ impl Call {
                 .is_some_and(|failure| failure.is_denial || self.has_check(Verdict::Denied))
     }
 
-    /// Whether it needs no permission to cause it, so that the rate limit applies.
+    /// Returns whether the call failed in a way that a caller without permissions can cause. Recording such calls is
+    /// rate-limited.
     pub(super) fn is_rejected(&self) -> bool {
         self.failure.is_some() && (self.is_denial() || !self.has_check(Verdict::Allowed))
     }
 
-    /// Whether it can be an event, as far as that is known without decoding its request.
+    /// Returns whether the call can be an audit event, as far as that is known without decoding its request.
     pub(super) fn may_be_event(&self) -> bool {
         self.is_denial() || self.operation().is_none_or(|operation| operation.kind.may_be_event())
     }
 
-    /// Its size in the queue.
+    /// Returns the call's approximate size in the queue, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let checks = self.checks.iter().map(|(_, check)| 100 + check.resource.len() + check.reason.len());
         let messages = self.request.iter().chain(&self.response).map(Bytes::len);
@@ -183,7 +185,7 @@ impl Call {
         CALL_BYTES + checks.chain(messages).chain(failure).sum::<usize>()
     }
 
-    /// Its record, unless its request shows that it is no event.
+    /// Builds the call's CloudTrail record, or returns `None` if its request shows that it is not an audit event.
     pub(super) fn record(&self, scope: &Scope, event_id: &str) -> Option<Value> {
         let operation = self.operation();
         let request = operation.and_then(|operation| decode(&operation.input, self.request.as_ref()));
@@ -224,7 +226,8 @@ impl Call {
         Some(record)
     }
 
-    /// The parameters, and the error, whose message may quote them.
+    /// Adds the request parameters and the error to a record. The error message is hidden if it could quote a redacted
+    /// parameter.
     fn add_request(&self, request: Option<&DynamicMessage>, record: &mut Value) {
         let redacted = request.map(redact::request);
         let may_quote_secret = redacted.as_ref().is_none_or(|redacted| redacted.hides);
@@ -290,7 +293,7 @@ impl Call {
             identity["principalId"] = user_name(principal, &arn).into();
             identity["userName"] = user_name(principal, &arn).into();
         }
-        // Tasks and federated sessions have their role's ARN here.
+        // For tasks and federated sessions, `access_key_id` holds their role's ARN instead of a key id.
         if !principal.access_key_id.starts_with("arn:") {
             identity["accessKeyId"] = (*principal.access_key_id).into();
         }
@@ -315,7 +318,8 @@ impl Call {
     }
 }
 
-/// Whether a request neither decrypts nor changes anything, although its operation can.
+/// Returns whether a request is exempt from auditing: it neither decrypts nor changes anything, although its operation
+/// can.
 fn is_exempt((operation, request): (&Operation, &DynamicMessage)) -> bool {
     match operation.kind {
         Kind::ParameterRead => {

@@ -1,4 +1,4 @@
-//! Which operations are events. An operation that nothing here names is recorded as a change.
+//! Classifies which API operations are audit events. An operation that no rule here matches is recorded as a change.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -9,40 +9,41 @@ use prost_reflect::{
 
 use crate::api::descriptors::POOL;
 
-/// An operation of the schema.
+/// An API operation from the protobuf schema.
 #[derive(Debug)]
 pub(super) struct Operation {
-    /// Such as `ecs`.
+    /// The short name of the operation's protobuf package, such as `ecs`.
     pub(super) package: String,
     pub(super) name: String,
     pub(super) input: MessageDescriptor,
     pub(super) output: MessageDescriptor,
-    /// Whether its response is a stream.
+    /// Whether the operation's response is a stream.
     pub(super) is_stream: bool,
     pub(super) kind: Kind,
 }
 
-/// When a call is an event. A denied call always is.
+/// Determines when a call of an operation is an audit event. A denied call is always an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Always.
+    /// A change, which is always recorded.
     Change,
-    /// Always, as a read-only event.
+    /// A read of a secret, which is always recorded as a read-only event.
     SecretRead,
-    /// If it sets `with_decryption`.
+    /// A parameter read, which is recorded if the request sets `with_decryption`.
     ParameterRead,
-    /// If the request has this field.
+    /// A call that is recorded as a change only if its request sets this field.
     ChangeWith(&'static str),
-    /// Never.
+    /// A read, which is not recorded as an event.
     Read,
-    /// Never, and its request is not inspected: logs, metrics, and the traffic of agents, proxies and controllers.
+    /// Routine traffic that is neither recorded nor inspected: logs, metrics, and the calls of agents, proxies and
+    /// controllers.
     Routine,
 }
 
-/// The verbs of reads, as AWS uses them.
+/// The name prefixes of read operations, as AWS uses them.
 const READ_VERBS: [&str; 5] = ["BatchGet", "Describe", "Get", "List", "Simulate"];
 
-/// Operations whose name does not tell their kind.
+/// The operations whose kind cannot be derived from their name.
 const EXCEPTIONS: &[(&str, &str, Kind)] = &[
     ("admin", "ReadLogs", Kind::Read),
     ("admin", "ReadUsage", Kind::Read),
@@ -92,17 +93,17 @@ static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
     methods.map(|method| (path(&method), Operation::of(&method))).collect()
 });
 
-/// The operation at a path, `/package.Service/Method`.
+/// Returns the operation with the gRPC path `/package.Service/Method`.
 pub(super) fn at(path: &str) -> Option<&'static Operation> {
     OPERATIONS.get(path)
 }
 
-/// All operations.
+/// Returns all operations in the schema.
 pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
     OPERATIONS.values()
 }
 
-/// The `eventSource` of a package such as `ecs`.
+/// Returns the CloudTrail `eventSource` of a package such as `ecs`.
 pub(crate) fn event_source(package: &str) -> String {
     let service = match package {
         "asg" => "autoscaling",
@@ -122,7 +123,7 @@ pub(crate) fn event_source(package: &str) -> String {
     format!("{service}.amazonaws.com")
 }
 
-/// One of the schema's options.
+/// Returns the descriptor of a custom protobuf option in `berth.options.v1`.
 pub(super) fn option(name: &str) -> ExtensionDescriptor {
     POOL.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares its options")
 }
@@ -162,7 +163,8 @@ impl Operation {
         Self { package, name, input, output, is_stream: method.is_server_streaming(), kind }
     }
 
-    /// Whether its events belong to the deployment's own region, whichever region the call names.
+    /// Returns whether the operation's events belong to the installation's home region, whichever region the call
+    /// names.
     pub(super) fn is_global(&self) -> bool {
         self.package == "iam"
     }
@@ -171,7 +173,7 @@ impl Operation {
 // === impl Kind ===
 
 impl Kind {
-    /// Whether a call that was not denied can be an event.
+    /// Returns whether a call of this kind can be an audit event even if it was not denied.
     pub(super) const fn may_be_event(self) -> bool {
         !matches!(self, Self::Read | Self::Routine)
     }

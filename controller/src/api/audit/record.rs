@@ -1,14 +1,15 @@
-//! What authorisation found out about one call, collected for the audit trail.
+//! Collects the results of a call's authorisation checks for the audit trail.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The authorisation checks of one call. The audit middleware puts one into the request's extensions. Clones share the list.
+/// The authorisation checks of one call, which the audit middleware stores in the request's extensions. Clones share
+/// the list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallRecord(Arc<Mutex<Vec<Noted>>>);
 
-/// A check, and the role whose rights it was about if they were not the caller's.
+/// An authorisation check, with the role whose permissions were checked if they were not the caller's.
 pub(crate) type Noted = (Option<String>, Checked);
 
 /// One action on one resource that authorisation evaluated.
@@ -18,16 +19,14 @@ pub(crate) struct Checked {
     pub action: String,
     /// The ARN of the resource, or `*`.
     pub resource: String,
-    /// The decision.
     pub verdict: Verdict,
-    /// Why it was not allowed. Empty if it was.
+    /// The reason why the action was not allowed. Empty if it was allowed.
     pub reason: String,
 }
 
 /// The decision about one action on one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The caller may do it.
     Allowed,
     /// The call was rejected.
     Denied,
@@ -38,7 +37,7 @@ pub(crate) enum Verdict {
 // === impl CallRecord ===
 
 impl CallRecord {
-    /// Adds a check of the caller's rights.
+    /// Adds a check of the caller's permissions.
     pub(crate) fn note(&self, check: Checked) {
         self.0.lock().push((None, check));
     }

@@ -1,7 +1,7 @@
-//! Requests and responses as JSON without secrets.
+//! Converts requests and responses to JSON for audit records, with secrets redacted.
 //!
-//! Text is hidden unless its field is known to hold a name, an id or a setting, so a field that is added later is hidden
-//! too. Numbers, booleans, enums, times and the keys of maps are shown.
+//! Text is hidden unless its field is known to hold a name, an id or a setting, so newly added fields are hidden by
+//! default. Numbers, booleans, enums, times and the keys of maps are shown.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -13,15 +13,15 @@ use serde_json::{Map, Value};
 
 use super::operation::{is_secret, option};
 
-/// What CloudTrail writes in place of a value.
+/// The placeholder that CloudTrail writes in place of a redacted value.
 pub(super) const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 
-/// The last words of fields that identify something.
+/// The last words of the names of fields that hold identifiers.
 const IDENTIFIERS: [&str; 6] = ["arn", "arns", "id", "ids", "name", "names"];
-/// Identifiers that some use as a password.
+/// Identifier fields that are hidden because some users treat them as passwords.
 const CONFIDENTIAL: [&str; 1] = ["external_id"];
 
-/// Other text fields that are shown.
+/// The text fields, other than identifiers, that audit records show.
 const SHOWN: &str = "\
     action assume_role_policy_document availability_zone cap_add cap_drop capacity_provider capacity_providers cidr cidr_ip \
     cidr_ipv6 client_request_token client_token cluster clusters comparison_operator container container_instance \
@@ -36,9 +36,10 @@ const SHOWN: &str = "\
     cidr_block cidr_ipv4 destination_cidr_block destination_ipv6_cidr_block ipv6_cidr_block public_ip rule_action \
     adjustment_type default_version instance_type recurrence source_version time_zone versions";
 
-/// How deep identifiers are taken from a response: its own, and those of the objects that it returns.
+/// The nesting depth to which identifiers are taken from a response: its own fields, and the fields of the objects that
+/// it returns.
 const RESPONSE_DEPTH: usize = 2;
-/// A top-level value of at most this length survives [`bounded`].
+/// The maximum length of a top-level value that [`bounded`] retains when it shortens a record.
 const SHORT_BYTES: usize = 256;
 
 static SHOWN_FIELDS: LazyLock<HashSet<&str>> = LazyLock::new(|| SHOWN.split_ascii_whitespace().collect());
@@ -52,18 +53,18 @@ pub(super) struct Redacted {
     pub(super) hides: bool,
 }
 
-/// `requestParameters`.
+/// Returns the redacted `requestParameters` of a request.
 pub(super) fn request(message: &DynamicMessage) -> Redacted {
     let mut hides = false;
     Redacted { parameters: object(message, &mut hides), hides }
 }
 
-/// `responseElements`: the ARNs and ids of what was created, changed or read.
+/// Returns the `responseElements` of a response: the ARNs and ids of the resources that were created, changed or read.
 pub(super) fn response(message: &DynamicMessage) -> Value {
     identifiers(message, RESPONSE_DEPTH).unwrap_or_default()
 }
 
-/// `value`, or only its short top-level values if it is longer than `bytes` as JSON.
+/// Returns `value`, or only its short top-level values if its JSON is longer than `bytes`.
 pub(super) fn bounded(value: Value, bytes: usize) -> Value {
     if value.to_string().len() <= bytes {
         return value;
@@ -74,7 +75,7 @@ pub(super) fn bounded(value: Value, bytes: usize) -> Value {
     short.into()
 }
 
-/// The name of a field in a record. CloudTrail starts it with a small letter in every service.
+/// Returns the name of a field in an audit record. CloudTrail starts it with a lowercase letter in every service.
 fn member(field: &FieldDescriptor) -> String {
     let name = field.json_name();
     match name.split_at_checked(1) {
@@ -133,7 +134,7 @@ fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
                 let time = inner.transcode_to::<prost_types::Timestamp>();
                 return time.map_or(Value::Null, |time| time.seconds.into());
             }
-            // Free-form documents.
+            // Well-known protobuf types can hold free-form documents, so hide them.
             if descriptor.package_name() == "google.protobuf" {
                 return hidden(hides);
             }
@@ -146,7 +147,7 @@ fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
     }
 }
 
-/// The program of an exec. Its arguments can hold passwords.
+/// Returns only the program name of an exec command, because its arguments can contain passwords.
 fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
     let (first, has_more) = match field.full_name() {
         "berth.ecs.v1.ExecuteCommandRequest.command" => (value.as_str()?, false),

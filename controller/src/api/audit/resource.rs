@@ -1,9 +1,9 @@
-//! The resources of an event, and resources as policies name them.
+//! Extracts the resources of an audit event, and converts resources into the patterns that policies use.
 
 use prost_reflect::{DynamicMessage, ReflectMessage as _, Value as Field};
 use serde_json::{Value, json};
 
-/// Resource types whose last segment Berth generates, so that the next call names another.
+/// The resource types whose last ARN segment Berth generates, so that it differs from one call to the next.
 const GENERATED: [&str; 7] = [
     "task/",
     "container-instance/",
@@ -14,7 +14,7 @@ const GENERATED: [&str; 7] = [
     "daemon-revision/",
 ];
 
-/// The resources that a response is about: its own ARNs, and the ARN of each object that it returns.
+/// Returns the resources in a response: its own ARNs, and the ARN of each object that it returns.
 pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
     let mut found = Vec::new();
     for (field, value) in response.fields().filter(|(field, _)| field.name() != "failures") {
@@ -29,7 +29,7 @@ pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
     found
 }
 
-/// The access key that a request is about. Keys have no ARN.
+/// Returns the id of the access key that a request refers to. Access keys have no ARN.
 pub(super) fn access_key(request: &DynamicMessage) -> Option<String> {
     let id = request.get_field_by_name("access_key_id")?;
     id.as_str().filter(|id| is_access_key_id(id)).map(str::to_owned)
@@ -41,12 +41,13 @@ pub(super) fn is_access_key_id(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
 }
 
-/// An entry of a record's `resources`.
+/// Builds an entry of a record's `resources` list.
 pub(super) fn entry(resource: &str) -> Value {
     json!({ "type": resource_type(resource), "ARN": resource })
 }
 
-/// The `Resource` of a policy statement that allows this resource, and its successors if its id is generated.
+/// Returns the `Resource` of a policy statement that allows this resource. A generated id becomes a wildcard, to cover
+/// later resources too.
 pub(super) fn pattern(resource: &str) -> String {
     if resource == "*" {
         return resource.to_owned();
@@ -58,13 +59,13 @@ pub(super) fn pattern(resource: &str) -> String {
             resource.rfind(':')
         }
         Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
-        // Assets are named by their hashes, and a state file comes with a lock file.
+        // Use the key's prefix, because assets are named by their hashes, and a state file comes with a lock file.
         Some(("s3", _)) => resource.rfind('/'),
         Some(("logs", _)) => resource.find(":log-stream:").map(|at| at + ":log-stream".len()),
         _ => None,
     };
     let mut pattern = String::new();
-    // A caller that names `*` must not widen the policy that is suggested for it.
+    // Escape wildcards, so that a caller that names `*` cannot widen the policy that is suggested for it.
     for char in stem.map_or(resource, |last| &resource[..=last]).chars() {
         match char {
             '*' | '?' | '$' => pattern.extend(['$', '{', char, '}']),
@@ -75,13 +76,14 @@ pub(super) fn pattern(resource: &str) -> String {
     pattern
 }
 
-/// The service and the resource part of an ARN.
+/// Splits an ARN into its service and its resource part.
 fn split(arn: &str) -> Option<(&str, &str)> {
     let mut parts = arn.strip_prefix("arn:")?.splitn(5, ':');
     Some((parts.nth(1)?, parts.nth(2)?))
 }
 
-/// `arn`, `task_arn` in a `Task`, or `access_key_id`.
+/// Returns an object's own identifier: its `arn`, its `access_key_id`, or an ARN named after its type, such as
+/// `task_arn` in a `Task`.
 fn own_identifier(object: &DynamicMessage) -> Option<String> {
     let descriptor = object.descriptor();
     let is_own = |name: &str| {
@@ -92,7 +94,7 @@ fn own_identifier(object: &DynamicMessage) -> Option<String> {
     object.fields().find(|(field, _)| is_own(field.name()))?.1.as_str().map(str::to_owned)
 }
 
-/// As CloudFormation names it, such as `AWS::ECS::TaskDefinition`.
+/// Returns a resource's CloudFormation type name, such as `AWS::ECS::TaskDefinition`.
 fn resource_type(resource: &str) -> String {
     let Some((service, part)) = split(resource) else { return "AWS::IAM::AccessKey".to_owned() };
     let service = match service {

@@ -1,7 +1,7 @@
-//! Where a call comes from.
+//! Identifies the client that a call comes from.
 //!
-//! The AWS endpoint and the console call the API in-process, within the task that serves their client. [`remember`] makes
-//! that client known to everything in the task.
+//! The AWS endpoint and the console call the API in-process, within the tokio task that serves their client.
+//! [`remember`] stores that client in a task-local variable.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use tonic::transport::server::TcpConnectInfo;
 /// The client of a call.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
-    /// The peer of the connection. `X-Forwarded-For` is not trusted.
+    /// The IP address of the connection's peer. `X-Forwarded-For` is not trusted.
     pub(super) address: Option<IpAddr>,
     pub(super) user_agent: Option<HeaderValue>,
     pub(super) is_console: bool,
@@ -30,7 +30,7 @@ pub(crate) fn remember(routes: Routes) -> Routes {
     Routes::from(routes.into_axum_router().layer(from_fn(scope)))
 }
 
-/// The peer of a connection.
+/// Returns the IP address of a connection's peer.
 pub(super) fn address(connection: &TcpConnectInfo) -> Option<IpAddr> {
     connection.remote_addr().map(|peer| peer.ip().to_canonical())
 }
@@ -44,12 +44,12 @@ async fn scope(request: Request, next: Next) -> Response {
 // === impl Source ===
 
 impl Source {
-    /// The client that the current task serves.
+    /// Returns the client that the current tokio task serves.
     pub(super) fn current() -> Option<Self> {
         CLIENT.try_with(Self::clone).ok()
     }
 
-    /// The same, or else the client of this request.
+    /// Returns the client that the current tokio task serves, or else the client of this request.
     pub(super) fn of(extensions: &Extensions, headers: &HeaderMap) -> Self {
         Self::current().unwrap_or_else(|| {
             let user_agent = headers.get(header::USER_AGENT).cloned();

@@ -1,4 +1,4 @@
-//! Redaction of every message of the schema, and the queue against an archive that fails.
+//! Tests the redaction of every message in the schema, and the audit queue with a failing archive.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::*;
 use crate::error::Unavailable;
 use crate::store::logs::LogArchive;
 
-/// Fields that hold secrets, or text in which people put them.
+/// The fields that hold secrets, or free text in which users put secrets.
 const SENSITIVE: [&str; 22] = [
     "value",
     "values",
@@ -78,7 +78,7 @@ impl LogArchive for Archive {
     }
 }
 
-/// A message with every text field set: the canary in those that are sensitive, and in all maps and bytes.
+/// Returns a message with every text field set. Sensitive fields, maps and bytes contain the canary string.
 fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
     for field in descriptor.fields() {
@@ -98,7 +98,7 @@ fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
 }
 
 fn text_or_message(field: &FieldDescriptor, depth: usize) -> Option<Field> {
-    // The items of a bare list have the meaning of the field that holds the list.
+    // A `bare_list` message only wraps a list, so the field that holds it determines whether its items are sensitive.
     let is_item = field.parent_message().options().has_extension(&operation::option("bare_list"));
     let is_sensitive = operation::is_secret(field) || !is_item && SENSITIVE.contains(&field.name());
     match field.kind() {
@@ -161,7 +161,7 @@ fn an_exec_shows_its_program_and_not_its_arguments() {
     }
 }
 
-/// Runs `test` beside the task of a trail.
+/// Runs `test` while a trail's writer task is running.
 async fn with_trail(test: impl AsyncFnOnce(&Trail, &Archive)) {
     let archive = Arc::new(Archive::default());
     let shared: Arc<dyn LogArchive> = archive.clone();

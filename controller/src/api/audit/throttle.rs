@@ -1,4 +1,5 @@
-//! The rate limit on rejected calls, which anybody can cause: a flood of them must not push other events off the disk.
+//! Limits the rate at which rejected calls are recorded. Any client can cause them, and a flood must not push other
+//! events off the disk.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +7,7 @@ use berth_process::bucket::{Bucket, Rate};
 
 use super::limits::{SOURCES, SUMMARY_SOURCES};
 
-/// One limit for each source, and one for all together.
+/// A rate limiter with one limit per source and one for all sources together.
 pub(super) struct Throttle {
     rates: (Rate, Rate),
     sources: HashMap<String, Bucket>,
@@ -14,18 +15,18 @@ pub(super) struct Throttle {
     suppressed: Suppressed,
 }
 
-/// The calls that were over the limit.
+/// The calls that were not recorded because they exceeded the rate limit.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Suppressed {
     pub(super) count: u64,
-    /// The counts of the first few sources.
+    /// The number of suppressed calls for each of the first few sources.
     pub(super) sources: BTreeMap<String, u64>,
 }
 
 // === impl Throttle ===
 
 impl Throttle {
-    /// The rates are those of one source and of all.
+    /// Creates a throttle. `rates` holds the limit per source and the total limit.
     pub(super) fn new(rates: (Rate, Rate)) -> Self {
         Self {
             rates,
@@ -35,7 +36,7 @@ impl Throttle {
         }
     }
 
-    /// Whether a call of this source is recorded. Otherwise it is counted.
+    /// Returns whether a call from this source may be recorded. If not, the call is counted as suppressed.
     pub(super) fn admits(&mut self, source: &str) -> bool {
         let (each, all) = self.rates;
         if self.sources.len() < SOURCES && !self.sources.contains_key(source) {
@@ -52,7 +53,7 @@ impl Throttle {
         false
     }
 
-    /// What was counted since the last time. Forgets the sources that have been quiet.
+    /// Returns and resets the counts of suppressed calls, and forgets idle sources.
     pub(super) fn take_suppressed(&mut self) -> Suppressed {
         let each = self.rates.0;
         self.sources.retain(|_, bucket| !bucket.is_full(each));

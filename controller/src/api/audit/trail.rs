@@ -1,4 +1,4 @@
-//! The queue between calls and the archive, and the task that empties it.
+//! The queue of audit events, and the task that writes them to the archive.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,12 +33,12 @@ use super::{operation, resource};
 use crate::store::audit::{EVENTS, event_stream};
 use crate::store::logs::LogArchive;
 
-/// The audit trail of one controller. Clones are the same.
+/// The audit trail of one controller. Clones share the queue.
 #[derive(Clone)]
 pub struct Trail(Arc<Shared>);
 
 struct Shared {
-    /// None in a simulation, which records nothing.
+    /// The archive that stores the events. `None` in a simulation, which records nothing.
     archive: Option<Arc<dyn LogArchive>>,
     scope: Scope,
     clock: Clock,
@@ -47,7 +47,7 @@ struct Shared {
     activities: Mutex<Activities>,
     strangers: Mutex<Throttle>,
     principals: Mutex<Throttle>,
-    /// Ends the wait for the next write.
+    /// Wakes the writer before its next periodic write.
     urgent: Notify,
     stored: Counter,
     suppressed: Counter,
@@ -62,13 +62,13 @@ struct Queue {
     flushes: Vec<oneshot::Sender<()>>,
 }
 
-/// What the writing task remembers.
+/// The state of the task that writes events to the archive.
 struct Writer {
     trail: Trail,
     archive: Arc<dyn LogArchive>,
-    /// Orders the events of one millisecond.
+    /// A counter that orders events within one millisecond.
     sequence: u64,
-    /// Batches that did not reach a quorum, and their size.
+    /// The batches that did not reach a quorum and await a retry, and their total size.
     backlog: (VecDeque<StoreLogsRequest>, usize),
     next_summary: Instant,
     dropped_before: u64,
@@ -79,7 +79,7 @@ struct Writer {
 impl Trail {
     /// A trail that writes to `archive` while [`Self::run`] runs.
     pub fn new(archive: Option<Arc<dyn LogArchive>>, scope: Scope, clock: Clock, entropy: Entropy) -> Self {
-        // Built now, so that the first call does not wait for it.
+        // Build the operation table in advance, so that the first call does not wait for it.
         let _ = operation::all();
         Self(Arc::new(Shared {
             archive,
@@ -97,7 +97,7 @@ impl Trail {
         }))
     }
 
-    /// Stores what is queued, until it is dropped.
+    /// Writes queued events to the archive until this future is dropped.
     pub async fn run(self) {
         let Some(archive) = self.0.archive.clone() else { return };
         let (backlog, next_summary) = (Default::default(), Instant::now() + SUMMARY_PERIOD);
@@ -119,7 +119,7 @@ impl Trail {
         }
     }
 
-    /// The archive, for lookups.
+    /// Returns the log archive, for looking up audit events.
     pub(crate) fn archive(&self) -> Option<&dyn LogArchive> {
         self.0.archive.as_deref()
     }
@@ -133,7 +133,7 @@ impl Trail {
         registry.register("berth_audit_events_dropped", help, dropped.clone());
     }
 
-    /// Records that the client of the current task failed authentication. `path` is its operation's, if that is known.
+    /// Records that the current task's client failed authentication. `path` identifies the operation, if it is known.
     pub(crate) fn unauthenticated(&self, path: Option<&str>, key: Option<&str>, code: &str, id: &RequestId) {
         let source = Source::current().unwrap_or_default();
         self.authentication_failed(source, path, key, code.to_owned(), Some(id.clone()));
@@ -145,7 +145,8 @@ impl Trail {
         self.authentication_failed(source, None, None, "InvalidSessionToken".to_owned(), None);
     }
 
-    /// Records a console login of the current task's client: who logged in, or the key that was named and the exception.
+    /// Records a console login by the current task's client. `result` is the principal on success, or else the claimed
+    /// key and the exception name.
     pub(crate) fn console_login(&self, result: Result<&Principal, (Option<&str>, &str)>) {
         let mut call = Call::new(None, Source::current().unwrap_or_default());
         call.subject = Subject::ConsoleLogin;
@@ -173,7 +174,8 @@ impl Trail {
         self.observe(call, || None);
     }
 
-    /// Notes the activity of a call that has ended, and queues the call if it may be an event.
+    /// Records the authorisation checks of a finished call as activity, and queues the call if it may be an audit
+    /// event.
     pub(super) fn observe(&self, mut call: Call, request: impl FnOnce() -> Option<Bytes>) {
         if self.0.archive.is_none() {
             return;
@@ -206,7 +208,8 @@ impl Trail {
         }
         let caller = call.principal.as_ref().filter(|principal| !is_internal(principal));
         let caller = caller.map(|principal| principal_name(principal, &self.0.scope));
-        // A malformed name is authorised on `*`. That must not widen a suggested policy.
+        // A request with a malformed resource name is authorised against `*`. Skip that check, so that it does not
+        // widen a suggested policy.
         let has_failed = call.failure.is_some() && !call.is_denial();
         for (role, check) in call.checks.iter().filter(|(_, check)| !(has_failed && check.resource == "*")) {
             let role = role.as_deref().map(|role| format!("role/{}", last_segment(role)));
@@ -236,7 +239,8 @@ fn claimed(key: Option<&str>) -> Option<String> {
 // === impl Writer ===
 
 impl Writer {
-    /// New records go first: even without a quorum, they reach the disks that are there.
+    /// Writes the queued events. New records go before retries, so that even without a quorum they reach the available
+    /// disks.
     async fn write(&mut self) {
         let Queue { mut calls, mut activities, flushes, .. } =
             std::mem::take(&mut *self.trail.0.queue.lock());
@@ -253,7 +257,7 @@ impl Writer {
         let writes: Vec<_> = writes.collect();
         let results: Vec<_> = futures::stream::iter(writes).buffer_unordered(WRITES).collect().await;
         for flush in flushes {
-            // The caller may have timed out.
+            // The caller that requested the flush may have timed out.
             let _ = flush.send(());
         }
         if results.iter().all(Result::is_ok) {
@@ -284,7 +288,7 @@ impl Writer {
         }
     }
 
-    /// The event that counts what was not recorded, if one is due.
+    /// Returns the summary event that counts unrecorded events, if it is due.
     fn summary(&mut self) -> Option<Call> {
         if Instant::now() < self.next_summary {
             return None;
@@ -316,7 +320,7 @@ impl Writer {
     }
 }
 
-/// Returns the batch if it has to be sent again.
+/// Writes a batch to the archive, and returns the batch if it has to be retried.
 async fn store(
     trail: Trail,
     archive: Arc<dyn LogArchive>,
@@ -347,10 +351,10 @@ fn render(shared: &Shared, calls: &[Call], first: u64) -> Vec<Entry> {
     calls.iter().zip(first..).filter_map(entry).collect()
 }
 
-/// One request for each stream, or several for one that has much.
+/// Groups entries into one request per stream, or several if a stream exceeds the batch size.
 fn batches(entries: Vec<Entry>, at_ms: i64) -> Vec<StoreLogsRequest> {
     let mut batches: Vec<StoreLogsRequest> = Vec::new();
-    // The place and the size of each stream's last batch.
+    // The index and size of each stream's last batch.
     let mut open = BTreeMap::<(u64, String), (usize, usize)>::new();
     for Entry { group, stream, event } in entries {
         let (place, bytes) = open.entry((group, stream.clone())).or_insert((0, BATCH_BYTES));

@@ -1,4 +1,4 @@
-//! Which services each type of credential may call. Paths are `/package.Service/Method`.
+//! Decides which gRPC services each type of credential may call. Paths are `/package.Service/Method`.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::iam::access_key::Role;
@@ -6,24 +6,24 @@ use berth_model::iam::access_key::Role;
 use super::super::error::{Error, Unauthenticated};
 use super::Principal;
 
-/// Asked by load balancers and supervisors, who hold no key.
+/// The health service. Its callers, load balancers and supervisors, have no access key.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 const PEERS: &str = "/berth.peer.v1.Peers/";
-/// Its handlers do not check their callers again.
+/// The blob service between controllers. Its handlers rely on this module to check the caller.
 const BLOBS: &str = "/berth.blob.v1.";
 const AGENTS: &str = "/berth.agent.v1.";
-/// A proxy may have the identity of its host's agent, as the first ones had.
+/// The proxy service. Agent credentials may call it too, because early proxies used the identity of their host's agent.
 const PROXIES: &str = "/berth.traffic.v1.";
 
-/// Whoever asks it brings the word of somebody else.
+/// Needs no access key: the caller presents a token from an identity provider.
 const WEB_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/AssumeRoleWithWebIdentity";
 
-/// Its token is the proof.
+/// Needs no access key: the confirmation token in the request authenticates the caller.
 const CONFIRM_SUBSCRIPTION: &str = "/berth.sns.v1.Topics/ConfirmSubscription";
-/// Where the AWS endpoint serves that operation as a link.
+/// The path at which the AWS endpoint serves SNS's `ConfirmSubscription` as a link.
 pub(crate) const CONFIRMATION_PATH: &str = "/sns/confirm";
 
-/// Everybody may ask who it is.
+/// Any authenticated caller may query its own identity.
 const CALLER_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/GetCallerIdentity";
 
 /// The operations of the ECS API that agents call.
@@ -32,12 +32,12 @@ const OPERATIONS_OF_AGENTS: [&str; 2] = [
     "/berth.ecs.v1.ContainerInstances/DeregisterContainerInstance",
 ];
 
-/// Whether a call needs no principal.
+/// Returns whether the method at `path` can be called without authentication.
 pub(crate) fn is_open_to_all(path: &str) -> bool {
     path.starts_with(HEALTH) || [WEB_IDENTITY, CONFIRM_SUBSCRIPTION, super::host::JOIN].contains(&path)
 }
 
-/// Refuses a call that its caller's role has no business with.
+/// Rejects a call that the caller's credential type is not allowed to make.
 pub(crate) fn check(path: &str, principal: Option<&Principal>) -> Result<(), Error> {
     if is_open_to_all(path) {
         return Ok(());
@@ -50,14 +50,15 @@ pub(crate) fn check(path: &str, principal: Option<&Principal>) -> Result<(), Err
     Err(ApiError::new(Exception::AccessDenied, message).into())
 }
 
-/// Whether policies decide about a call that passed [`check`]. Reflection is not theirs: the schema is public.
+/// Returns whether IAM policies apply to a call that passed [`check`]. gRPC reflection is exempt, because the schema is
+/// public.
 pub(crate) fn is_under_policies(path: &str, principal: &Principal) -> bool {
     matches!(principal.role, Role::Admin | Role::User | Role::Task)
         && path.starts_with("/berth.")
         && !is_open_to_all(path)
 }
 
-/// As policies name it: `ecs:RunTask` of `/berth.ecs.v1.Tasks/RunTask`.
+/// Returns the IAM action for a gRPC path, such as `ecs:RunTask` for `/berth.ecs.v1.Tasks/RunTask`.
 fn action(path: &str) -> String {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     let product = service.split('.').nth(1).unwrap_or(service);
@@ -93,7 +94,7 @@ mod tests {
 
     #[test]
     fn every_role_has_its_own_calls() {
-        // path, users and tasks, agent, peer
+        // Columns: the path, and whether it is allowed for users and tasks, for agents, and for peers.
         let rows = [
             ("/berth.ecs.v1.Tasks/RunTask", true, false, false),
             ("/berth.ecs.v1.ContainerInstances/RegisterContainerInstance", true, true, false),

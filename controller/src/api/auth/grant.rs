@@ -1,5 +1,6 @@
-//! Sessions that were granted: a token that says who may run what, for whoever takes it on the data channel. Sealed under the
-//! key that all controllers share, so any of them can take it; it ends with the credential that it was made for.
+//! Grants for Session Manager sessions. A grant is a token that records which principal may run which command, and the
+//! client presents it on the data channel. It is encrypted with the key that all controllers share, so any controller
+//! can accept it. It becomes invalid with the credential that it was issued for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,34 +17,33 @@ use tokio_util::sync::CancellationToken;
 use super::{Authenticator, Claims, Principal};
 use crate::line::Line;
 
-/// What a token is sealed for: it opens nothing else.
+/// The associated data with which grant tokens are encrypted, so that they are not valid for any other purpose.
 const SUBJECT: &str = "data-channel";
 
-/// What was granted.
+/// The contents of a grant token: who may use a Session Manager session, and for what.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Granted {
-    /// The session that it is for.
     pub(crate) session_id: String,
-    /// The access key of whoever asked.
+    /// The access key of the caller that requested the session.
     pub(crate) access_key_id: String,
-    /// Its session, if it had temporary credentials.
+    /// The caller's STS session claims, if it used temporary credentials.
     #[serde(default)]
     pub(crate) session: Option<Claims>,
-    /// Where, if that is not the deployment's own region.
+    /// The region of the session. `None` is the installation's home region.
     pub(crate) region: Option<String>,
-    /// What may be run; neither this nor a port for a token that only leads back to a session.
+    /// The command to run. If both this and `port` are `None`, the token can only resume an existing session.
     pub(crate) command: Option<GrantedCommand>,
-    /// What may be connected to.
+    /// The port to forward to.
     #[serde(default)]
     pub(crate) port: Option<GrantedPort>,
-    /// The action that was allowed. The session lasts for as long as it is.
+    /// The IAM action that authorised the session. The session ends when that action is no longer allowed.
     #[serde(default)]
     pub(crate) action: Option<String>,
-    /// When it ends.
+    /// The expiry time of the token.
     pub(crate) until_unix_ms: i64,
 }
 
-/// A command in a container.
+/// A command to run in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GrantedCommand {
     pub(crate) cluster: String,
@@ -52,47 +52,46 @@ pub(crate) struct GrantedCommand {
     pub(crate) arguments: Vec<String>,
 }
 
-/// A port of a container, or of a host that it reaches.
+/// The target of port forwarding: a port of a container, or of a host that the container can reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GrantedPort {
     pub(crate) cluster: String,
     pub(crate) task: String,
     pub(crate) container: String,
-    /// The container itself when empty.
+    /// The host to connect to. Empty means the container itself.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// What the client said of its own end: it is told the same.
+    /// The client's parameters for its local end. They are echoed back to it in the handshake.
     pub(crate) local: BTreeMap<String, String>,
-    /// The client has one connection only, and sends its bytes as they are.
+    /// Whether the client has a single connection, and sends its bytes without multiplexing.
     pub(crate) is_single: bool,
 }
 
-/// The sessions whose data channel is at this controller. Clones are the same.
+/// The sessions whose data channel this controller serves, by session id. Clones share the map.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sessions(Arc<Mutex<BTreeMap<String, Known>>>);
 
-/// What is known of one of them.
+/// The handles for terminating or resuming one registered session.
 #[derive(Debug)]
 pub(crate) struct Known {
     end: CancellationToken,
     returns: mpsc::Sender<Line>,
 }
 
-/// One of them, until it is dropped.
+/// The registration of a session in [`Sessions`]. Dropping it unregisters the session.
 pub(crate) struct Held {
     sessions: Sessions,
-    /// Its id.
     pub(crate) id: String,
-    /// Cancelled when somebody terminates it.
+    /// Cancelled when the session is terminated.
     pub(crate) end: CancellationToken,
-    /// New lines of a client that lost the one it had.
+    /// Receives the new connection when the client reconnects.
     pub(crate) returns: mpsc::Receiver<Line>,
 }
 
 // === impl Granted ===
 
 impl Granted {
-    /// A grant to a principal that only leads back to a session.
+    /// Creates a grant that only lets `principal` resume an existing session.
     pub(crate) fn to(principal: &Principal, session_id: String, until_unix_ms: i64) -> Self {
         Self {
             session_id,
@@ -107,19 +106,20 @@ impl Granted {
     }
 }
 
-/// What the ids of ECS's sessions begin with.
+/// The prefix of ECS Exec session ids.
 const SESSION_PREFIX: &str = "ecs-execute-command-";
 
-/// Letters and digits of a session id that are random. The rest, 12 more, are a digest of those and the owner's ARN.
+/// The number of random base-36 digits in a session id. The 12 digits after them are a digest of the random part and
+/// the owner's ARN.
 const RANDOM_DIGITS: usize = 13;
 const OWNER_DIGITS: usize = 12;
 
-/// A new session id that shows who owns it.
+/// Generates a session id whose owner can be verified with [`is_owner`].
 pub(crate) fn session_id(owner: &str, entropy: &Entropy) -> String {
     with_owner(&format!("{SESSION_PREFIX}{}", base36(entropy.u128(), RANDOM_DIGITS)), owner)
 }
 
-/// Whether the principal with this ARN started the session.
+/// Returns whether the principal with the ARN `owner` started the session.
 pub(crate) fn is_owner(owner: &str, session_id: &str) -> bool {
     session_id
         .get(..SESSION_PREFIX.len() + RANDOM_DIGITS)
@@ -144,13 +144,14 @@ fn base36(mut number: u128, digits: usize) -> String {
 // === impl Authenticator ===
 
 impl Authenticator {
-    /// The token of what is granted.
+    /// Encrypts a grant into a token.
     pub(crate) fn grant(&self, granted: &Granted, entropy: &Entropy) -> String {
         let text = serde_json::to_string(granted).expect("texts and a number have a JSON form");
         URL_SAFE_NO_PAD.encode(self.sealing_key.seal(SUBJECT, &text, entropy))
     }
 
-    /// What a token grants, and to whom, if it was made here and has not ended.
+    /// Decrypts a grant token into the grant and its principal. Returns `None` if the token is invalid or expired, or
+    /// if its credential is no longer valid.
     pub(crate) fn granted(&self, token: &str, now_unix_ms: i64) -> Option<(Granted, Principal)> {
         let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
         let granted: Granted = serde_json::from_str(&self.sealing_key.unseal(SUBJECT, &sealed)?).ok()?;
@@ -171,7 +172,7 @@ impl Authenticator {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Takes one in, unless it is here.
+    /// Registers a session. Returns `None` if it is already registered.
     pub(crate) fn hold(&self, id: &str) -> Option<Held> {
         let mut sessions = self.0.lock();
         if sessions.contains_key(id) {
@@ -183,19 +184,20 @@ impl Sessions {
         Some(Held { sessions: self.clone(), id: id.to_owned(), end, returns })
     }
 
-    /// Gives one a new line of its client; the line itself, when it is not here.
+    /// Passes a client's new connection to its session. Returns the connection as the error if this controller does not
+    /// serve the session.
     pub(crate) async fn resume(&self, id: &str, line: Line) -> Result<(), Line> {
         let returns = self.0.lock().get(id).map(|known| known.returns.clone());
         let Some(returns) = returns else { return Err(line) };
         returns.send(line).await.map_err(|mpsc::error::SendError(line)| line)
     }
 
-    /// Whether one is here.
+    /// Returns whether this controller serves the session.
     pub(crate) fn has(&self, id: &str) -> bool {
         self.0.lock().contains_key(id)
     }
 
-    /// Ends one; whether it is here.
+    /// Terminates a session. Returns whether this controller serves it.
     pub(crate) fn end(&self, id: &str) -> bool {
         let sessions = self.0.lock();
         sessions.get(id).inspect(|known| known.end.cancel()).is_some()
@@ -208,7 +210,7 @@ impl Drop for Held {
     }
 }
 
-/// Where the caller reached this controller, as the beginning of a WebSocket's URL. Known of calls in AWS's protocols; for
-/// others what is told is relative to the address that those are served at.
+/// The scheme and host at which the caller reached this controller, as the prefix of a WebSocket URL. It is set only
+/// for calls in the AWS protocols. Other callers get a URL that is relative to the AWS endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Door(pub(crate) String);

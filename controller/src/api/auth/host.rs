@@ -1,7 +1,8 @@
-//! Authenticates joined hosts, and confines every agent and proxy to what its credential is for.
+//! Authenticates joined hosts, and restricts every agent and proxy to the resources of its credential.
 //!
-//! An agent's requests prove an instance id (`berth_process::token::proof`), and handlers serve only that instance. This layer
-//! checks that the instance belongs to the caller's key. Sessions check it again for as long as they are open.
+//! An agent's requests carry proof of an instance id (`berth_process::token::proof`), and handlers serve only that
+//! instance. This layer checks that the instance belongs to the caller's key. Sessions repeat the check for as long as
+//! they are open.
 
 use std::sync::Arc;
 
@@ -25,18 +26,19 @@ use crate::error::Unavailable;
 use crate::keyring::{HostCredential, Keyring};
 use crate::region::Chosen;
 
-/// Authenticated by the join token in the request.
+/// Needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";
-/// For agents and proxies.
+/// Only agents and proxies may call this method.
 pub(super) const REFRESH: &str = "/berth.host.v1.HostCredentials/RefreshHostCredential";
 
 const AGENTS: &str = "/berth.agent.v1.";
 const PROXIES: &str = "/berth.traffic.v1.";
-/// It binds the instance to the host, and so makes its own checks.
+/// The agent session binds the instance to the host, so it checks ownership of the instance itself.
 const AGENT_SESSION: &str = "/berth.agent.v1.Agents/Session";
 const REGISTER: &str = "/berth.ecs.v1.ContainerInstances/RegisterContainerInstance";
 
-/// The layer. It runs after the region is chosen and the type of the credential is checked.
+/// Middleware that restricts agents and proxies to their own resources. It runs after region selection and the check of
+/// the credential type.
 pub(in crate::api) async fn confine(
     State(authenticator): State<Arc<Authenticator>>,
     mut request: Request,
@@ -63,7 +65,7 @@ impl Authenticator {
         &self.sealing_key
     }
 
-    /// The principal of a token, if `key_id` names a host.
+    /// Authenticates a joined host's token. Returns `None` if `key_id` is not the key id of a host.
     pub(super) fn host(&self, key_id: &str, token: &str) -> Option<Result<Principal, Error>> {
         parse_key_id(key_id).map(|host| self.verify_host(key_id, host, token))
     }
@@ -98,7 +100,8 @@ impl Authenticator {
         Err(Unauthenticated::from(token::Error::Signature).into())
     }
 
-    /// Checks a request. Returns the caller's credential if it is an agent or a proxy.
+    /// Checks that an agent or a proxy may make this request, and returns its credential. Returns `None` for other
+    /// callers.
     fn host_credential(&self, request: &Request) -> Result<Option<HostCredential>, Error> {
         let Some(principal) = request.extensions().get::<Principal>() else { return Ok(None) };
         let (key_id, path) = (&principal.access_key_id, request.uri().path());
@@ -130,7 +133,8 @@ impl Authenticator {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Rejects a change of an instance if the caller is an agent and the instance belongs to another credential.
+    /// Returns a filter that rejects a change to an instance if the caller is an agent and the instance belongs to
+    /// another credential.
     pub(crate) fn own_instance<Q>(
         &self,
         request: &tonic::Request<Q>,

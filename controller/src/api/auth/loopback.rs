@@ -1,4 +1,4 @@
-//! `--aws-trust-loopback`: a connection that never leaves the host counts as encrypted in policies.
+//! Implements `--aws-trust-loopback`: IAM policies treat a connection from a loopback address as encrypted.
 
 use axum::extract::Request;
 use berth_process::net::Encrypted;

@@ -1,4 +1,4 @@
-//! Who comes with the word of an identity provider (OpenID Connect): a token that the provider signed, and whose keys it publishes.
+//! Verifies OpenID Connect ID tokens against the signing keys that their identity provider publishes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use crate::limits::{PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
 use crate::web;
 
-/// How far the provider's clock and this one may be apart.
+/// The allowed clock skew between the identity provider and this controller.
 const LEEWAY_S: i64 = 60;
-/// Those that need no secret of the provider.
+/// The accepted signature algorithms. All are asymmetric, so verification needs no secret of the provider.
 const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -29,12 +29,12 @@ const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::ES384,
 ];
 
-/// The keys of identity providers, asked for when they are needed.
+/// A cache of the signing keys of identity providers, which are fetched on demand.
 #[derive(Debug)]
 pub(crate) struct Providers {
     web: web::Client,
     kept: Mutex<BTreeMap<String, Kept>>,
-    /// Held by whoever asks a provider: the others wait for what he learns.
+    /// Held while keys are fetched, so that concurrent requests wait for the result instead of fetching again.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -44,17 +44,17 @@ struct Kept {
     keys: Arc<KeySet>,
 }
 
-/// What a provider says of somebody, by the names of its claims.
+/// The claims of an ID token, by claim name.
 pub(crate) type Claims = BTreeMap<String, Vec<String>>;
 
-/// From whom a token says that it is. Nothing of that is proven.
+/// Returns the `iss` claim of a token, without verifying the token.
 pub(crate) fn issuer(token: &str) -> Option<String> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let payload: Value = serde_json::from_slice(&payload).ok()?;
     Some(payload.get("iss")?.as_str()?.to_owned())
 }
 
-/// The URL of a provider as it is kept.
+/// Returns an issuer URL in its stored form: without `https://` and trailing slashes.
 pub(crate) fn place(issuer: &str) -> &str {
     issuer.strip_prefix("https://").unwrap_or_default().trim_end_matches('/')
 }
@@ -66,7 +66,7 @@ impl Providers {
         Self { web, kept: Mutex::default(), turn: tokio::sync::Mutex::default() }
     }
 
-    /// What a token says, if it is this provider's, for somebody that the provider may speak to, and good now.
+    /// Verifies a token's signature, issuer, audience and validity period against `provider`, and returns its claims.
     pub(crate) async fn check(
         &self,
         token: &str,
@@ -108,8 +108,8 @@ impl Providers {
         Ok(claims)
     }
 
-    /// The provider's keys: those that are kept, as long as they are fresh and this one is among them. One that has just been asked is
-    /// not asked again, whatever strangers send.
+    /// Returns the provider's keys, from the cache if they are fresh and one of them verifies the token. Fetches are at
+    /// least `PROVIDER_RETRY` apart, so unauthenticated callers cannot flood the provider.
     async fn keys(&self, place: &str, token: &Token<'_>) -> Result<Arc<KeySet>, ApiError> {
         if let Some(keys) = self.kept(place, token) {
             return Ok(keys);
@@ -123,7 +123,7 @@ impl Providers {
         let before = self.kept.lock().get(place).map(|kept| Arc::clone(&kept.keys));
         let (keys, reason) = match asked {
             Ok(keys) => (Arc::new(keys), None),
-            // Those of before may still be good.
+            // The fetch failed, but the cached keys may still be valid.
             Err(reason) => (before.unwrap_or_default(), Some(reason)),
         };
         self.kept.lock().insert(place.to_owned(), Kept { at: Instant::now(), keys: Arc::clone(&keys) });
@@ -141,7 +141,7 @@ impl Providers {
     fn kept(&self, place: &str, token: &Token<'_>) -> Option<Arc<KeySet>> {
         let kept = self.kept.lock().get(place).cloned()?;
         let age = kept.at.elapsed();
-        // By the signature, because a provider may rotate a key without changing its `kid`.
+        // Match the key by verifying the signature, because a provider may rotate a key without changing its `kid`.
         let has_it = || kept.keys.verify(token).is_some();
         (age < PROVIDER_RETRY || (has_it() && age < PROVIDER_KEYS_FRESH)).then_some(kept.keys)
     }

@@ -1,4 +1,4 @@
-//! The principal of a call: who proved what, and whether that is still valid.
+//! The principal of a call: the authenticated identity, and the checks that its credential is still valid.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,52 +17,52 @@ use tonic::transport::server::TcpConnectInfo;
 use super::session::{Assumed, Claims};
 use crate::api::error::{Error, Unauthenticated};
 
-/// Who calls.
+/// The authenticated caller of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    /// Its access key, or the key behind its session. A session without a key has the ARN of its role here.
+    /// The caller's access key, or the key that created its session. For a session without a key, this is the ARN of
+    /// its role.
     pub access_key_id: Arc<str>,
-    /// The type of its credential. A role session is a `User`, whoever assumed the role.
+    /// The credential type. An assumed-role session is always a `User`, regardless of who assumed the role.
     pub role: Role,
-    /// The task that it is, when it is one.
+    /// The calling task, if the caller is a task.
     pub task: Option<Arc<TaskRole>>,
     /// The ARN of the IAM user that owns the key.
     pub user: Option<Arc<str>>,
-    /// What its session token says, if it has temporary credentials.
+    /// The claims of the session token, if the caller has temporary credentials.
     pub(crate) temporary: Option<Arc<Claims>>,
-    /// Where the call comes from.
+    /// The connection on which the call arrived.
     pub origin: Origin,
-    /// Whether its key is one of the state.
+    /// Whether the access key is stored in the replicated state.
     pub(crate) is_stored: bool,
 }
 
 /// A task that calls with the credentials of its role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRole {
-    /// ARN of the role.
     pub role_arn: String,
-    /// The task.
     pub task_id: String,
-    /// Its region, if that is not the deployment's own.
+    /// The task's region. `None` is the installation's home region.
     #[serde(default)]
     pub region: Option<String>,
-    /// Its cluster.
+    /// The name of the task's cluster.
     pub cluster: String,
 }
 
-/// The connection of a call. Headers such as `X-Forwarded-For` do not count: any client can send them.
+/// The connection on which a call arrived. Headers such as `X-Forwarded-For` are ignored, because any client can send
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The address of the client.
     pub ip: Option<IpAddr>,
-    /// Whether it uses TLS.
+    /// Whether the connection uses TLS.
     pub is_secure: bool,
 }
 
 // === impl Origin ===
 
 impl Origin {
-    /// That of a request.
+    /// Reads the origin from a request's extensions.
     pub(crate) fn of(extensions: &Extensions) -> Self {
         let address = extensions.get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
         Self { ip: address.map(|address| address.ip()), is_secure: extensions.get::<Encrypted>().is_some() }
@@ -72,7 +72,7 @@ impl Origin {
 // === impl Principal ===
 
 impl Principal {
-    /// The holder of an access key.
+    /// Returns the principal for an access key id.
     pub fn of_key(id: impl Into<Arc<str>>, role: Role) -> Self {
         Self {
             access_key_id: id.into(),
@@ -85,20 +85,21 @@ impl Principal {
         }
     }
 
-    /// A task. Its calls count against the rate limit of its role.
+    /// Returns the principal for a task. Its calls count against the rate limit of its role.
     pub fn of_task(task: TaskRole) -> Self {
         let principal = Self::of_key(task.role_arn.as_str(), Role::Task);
         Self { task: Some(Arc::new(task)), ..principal }
     }
 
-    /// The holder of a key in the state.
+    /// Returns the principal for an access key that is stored in the state.
     pub(super) fn of_stored(key: &AccessKey, view: &Installation) -> Self {
         let user = key.user.as_deref().and_then(|name| view.user(name));
         let user = user.map(|user| view.user_arn(user).into());
         Self { user, is_stored: true, ..Self::of_key(key.id.as_str(), key.role) }
     }
 
-    /// The holder of temporary credentials, if they and everything that they depend on are still valid.
+    /// Returns the principal for temporary credentials. Fails if they have expired, or if their key, task or role is no
+    /// longer valid.
     pub(super) fn of_claims(claims: Arc<Claims>, view: &View, now: Timestamp) -> Result<Self, Error> {
         check_claims(&claims, view, now)?;
         let key = view.access_key(&claims.parent);
@@ -115,13 +116,13 @@ impl Principal {
         Ok(Self { temporary: Some(claims), ..principal })
     }
 
-    /// The same principal on the connection of a request.
+    /// Returns this principal with its origin set from a request's extensions.
     #[must_use]
     pub(crate) fn connected(self, extensions: &Extensions) -> Self {
         Self { origin: Origin::of(extensions), ..self }
     }
 
-    /// Fails if its credential has been revoked or has expired.
+    /// Fails if the principal's credential has been revoked or has expired.
     pub(crate) fn check_current(&self, view: &View, now: Timestamp) -> Result<(), Error> {
         match (&self.temporary, &self.task) {
             (Some(claims), _) => check_claims(claims, view, now),
@@ -130,7 +131,8 @@ impl Principal {
         }
     }
 
-    /// Fails if its key is deleted or inactive in `view`, which may be newer than the state that authenticated it.
+    /// Fails if the principal's key is deleted or inactive in `view`, which may be newer than the state used for
+    /// authentication.
     pub(crate) fn check_not_revoked(&self, view: &Installation) -> Result<(), Error> {
         let is_active = |key: &AccessKey| key.status == KeyStatus::Active;
         if self.is_stored && !view.access_key(&self.access_key_id).is_some_and(is_active) {
@@ -139,7 +141,8 @@ impl Principal {
         Ok(())
     }
 
-    /// The claims of a token that acts for this principal until `until`, or until its own session ends.
+    /// Returns the claims for a token that acts as this principal until `until`, or until the principal's own session
+    /// ends if that is earlier.
     pub(crate) fn claims_until(&self, until: Timestamp) -> Claims {
         let until_unix_ms = until.unix_ms();
         match (self.temporary.as_deref(), self.task.as_deref()) {
@@ -151,18 +154,19 @@ impl Principal {
         }
     }
 
-    /// The role that it assumed with STS.
+    /// Returns the role session, if the principal assumed a role with STS.
     pub(crate) fn assumed(&self) -> Option<&Assumed> {
         self.temporary.as_ref()?.assumed.as_ref()
     }
 
-    /// The name of the role that it acts in, and of the session.
+    /// Returns the role name and the session name, if the principal is an assumed-role session or a task.
     pub fn role_session(&self) -> Option<(&str, &str)> {
         let assumed = self.assumed().map(|assumed| (assumed.role.as_str(), assumed.session.as_str()));
         assumed.or_else(|| self.task.as_ref().map(|task| (role_name(&task.role_arn), task.task_id.as_str())))
     }
 
-    /// Its name in what it makes, such as the `registeredBy` of a task definition.
+    /// Returns the ARN that identifies the principal in resources that it creates, such as the `registeredBy` of a task
+    /// definition.
     pub fn arn(&self, scope: &Scope) -> String {
         let (partition, account) = (&scope.partition, &scope.account);
         match (self.role_session(), &self.user) {
@@ -175,7 +179,7 @@ impl Principal {
     }
 }
 
-/// The key with this id, if it is active and has not expired.
+/// Returns the access key with this id, if it is active and has not expired.
 pub(super) fn usable_key<'a>(
     id: &str,
     view: &'a Installation,
@@ -185,7 +189,7 @@ pub(super) fn usable_key<'a>(
     key.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()).into())
 }
 
-/// A session ends with the key or the task that it was made with, and with its role.
+/// Checks that a session has not expired, and that its role and the key or task that created it are still valid.
 fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Error> {
     if now.unix_ms() >= claims.until_unix_ms {
         return Err(Unauthenticated::SessionExpired.into());
@@ -207,7 +211,7 @@ fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Erro
 fn check_running(task: &TaskRole, view: &View) -> Result<(), Error> {
     let region = view.in_region(task.region.as_deref().map(Region::new).as_ref());
     let found = task.task_id.parse().ok().and_then(|id| region.task(id));
-    // A revoked host has the credentials of its tasks, so these end with it.
+    // A revoked host still holds the credentials of its tasks, so revoking the host invalidates them too.
     let is_running = found.is_some_and(|it| !it.is_stopped() && !view.hosts().is_revoked(it.instance));
     if is_running { Ok(()) } else { Err(Unauthenticated::SessionExpired.into()) }
 }

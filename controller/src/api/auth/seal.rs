@@ -1,5 +1,5 @@
-//! Secrets in the state are sealed: encrypted under a key that only the controllers' identity file holds, so that
-//! neither a disk nor a snapshot gives them away.
+//! Seals (encrypts) the secrets in the state. The key is only in the controllers' identity file, so neither the data
+//! directory nor a snapshot reveals the secrets.
 
 use std::fmt;
 
@@ -11,12 +11,11 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 /// Seals and unseals secrets, with the keys of all generations in the identity file.
 pub struct SealingKey {
     current: LessSafeKey,
-    /// The prepared key, and whether its rotation has started.
+    /// The next key of a prepared rotation, and a function that returns whether the rotation has started.
     next: Option<(LessSafeKey, Box<dyn Fn() -> bool + Send + Sync>)>,
     retired: Vec<LessSafeKey>,
 }
 
-/// The text is not a sealing key: 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a sealing key is 64 hexadecimal digits")]
 pub struct NotASealingKey;
@@ -24,12 +23,12 @@ pub struct NotASealingKey;
 // === impl SealingKey ===
 
 impl SealingKey {
-    /// The key of an identity's `sealing_key_hex`.
+    /// Parses a single key, in the format of an identity's `sealing_key_hex`.
     pub fn from_hex(digits: &str) -> Result<Self, NotASealingKey> {
         Ok(Self { current: parse(digits)?, next: None, retired: Vec::new() })
     }
 
-    /// The keys of an identity. It seals with the generation that the newest `view` names.
+    /// Loads all sealing keys of an identity. New values are sealed with the key generation that is current in `view`.
     pub fn of(
         identity: &ClusterIdentity,
         view: impl Fn() -> View + Send + Sync + 'static,
@@ -51,10 +50,11 @@ impl SealingKey {
         self.next.as_ref().filter(|(_, is_started)| is_started()).map_or(&self.current, |(next, _)| next)
     }
 
-    /// Encrypts a secret. The access key's id goes into the seal: a sealed secret moved to another key does not open.
+    /// Encrypts a secret. The access key id is the associated data, so a ciphertext that is copied to another access
+    /// key cannot be decrypted.
     ///
-    /// The nonce is random and stored before the ciphertext. Secrets are sealed a few times in the life of a cluster,
-    /// so 96 random bits never repeat.
+    /// The nonce is random and is stored before the ciphertext. Few enough secrets are sealed in the life of an
+    /// installation that 96 random bits do not repeat.
     pub fn seal(&self, access_key_id: &str, secret: &str, entropy: &Entropy) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         entropy.fill(&mut nonce);
@@ -66,9 +66,10 @@ impl SealingKey {
         [nonce.as_slice(), &sealed].concat()
     }
 
-    /// Decrypts what [`Self::seal`] made. `None` when it was made with another key or for another access key, or changed.
+    /// Decrypts the output of [`Self::seal`]. Returns `None` if it was sealed with another key or for another access
+    /// key, or was modified.
     ///
-    /// Retired keys are not tried, so this is the function for tokens that a caller presents.
+    /// Retired keys are not tried, so use this function for tokens that a caller presents.
     pub fn unseal(&self, access_key_id: &str, sealed: &[u8]) -> Option<String> {
         let next = self.next.iter().map(|(next, _)| next);
         next.chain([&self.current]).find_map(|key| open(key, access_key_id, sealed))
@@ -80,7 +81,7 @@ impl SealingKey {
             .or_else(|| self.retired.iter().find_map(|key| open(key, subject, sealed)))
     }
 
-    /// Whether a value is sealed with the key that seals new values.
+    /// Returns whether a value is sealed with the active key, which is used for new values.
     pub(crate) fn is_current(&self, subject: &str, sealed: &[u8]) -> bool {
         open(self.active(), subject, sealed).is_some()
     }

@@ -1,7 +1,8 @@
-//! Temporary credentials: an access key that ends by itself.
+//! Temporary credentials: access keys that expire.
 //!
-//! Nothing is stored of them. The token holds the secret and the end, sealed under the key that all controllers share,
-//! so any controller can check any of them; an end to the key they were made with is an end to them all.
+//! The controllers do not store them. The session token contains the secret and the expiry time, encrypted with the key
+//! that all controllers share, so any controller can verify it. Revoking an access key invalidates all temporary
+//! credentials that were created with it.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +13,29 @@ use serde::{Deserialize, Serialize};
 
 use super::{SealingKey, TaskRole};
 
-/// What a holder gets.
+/// A set of temporary credentials, as returned to the client.
 pub(crate) struct Temporary {
-    /// What the holder names itself by.
     pub(crate) access_key_id: String,
-    /// What requests are signed with.
+    /// The secret that requests are signed with.
     pub(crate) secret: String,
-    /// What goes with every request.
+    /// The session token, which the client sends with every request.
     pub(crate) token: String,
 }
 
-/// A role that somebody assumed.
+/// An assumed-role session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assumed {
-    /// Its name.
+    /// The name of the role.
     pub(crate) role: String,
-    /// Its id, if it is in IAM. The session ends when that role is deleted.
+    /// The role's id, if the role exists in IAM. The session ends when that role is deleted.
     pub(crate) role_id: Option<String>,
-    /// The name that its holder gave the session.
+    /// The session name that the caller chose.
     pub(crate) session: String,
-    /// Whether the session has only what policies allow, even if the role has none or is in audit mode.
+    /// Whether the session is limited to the permissions in policies, even if the role has no policy or is in audit
+    /// mode.
     #[serde(default)]
     pub(crate) is_restricted: bool,
-    /// Whether a service of the controller holds it. No token is issued for such a session.
+    /// Whether one of the controller's own services assumed the role. No token is issued for these sessions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_service: bool,
     /// The inline session policy.
@@ -53,12 +54,13 @@ pub(crate) struct Assumed {
     pub(crate) source_identity: Option<String>,
 }
 
-/// Whom temporary credentials act for, and until when. Tokens of earlier versions must stay readable.
+/// The identity and the expiry time of temporary credentials. Tokens issued by earlier versions must stay readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claims {
-    /// The key that they end with. Empty for a task or a web identity.
+    /// The id of the access key that created the credentials. They become invalid with it. Empty for a task or a web
+    /// identity.
     pub(crate) parent: String,
-    /// The task that they end with. They act for it unless a role is assumed.
+    /// The task whose stop invalidates the credentials. They act as this task unless a role is assumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) task: Option<TaskRole>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,12 +68,12 @@ pub(crate) struct Claims {
     pub(crate) until_unix_ms: i64,
 }
 
-/// What a token says.
+/// The decrypted contents of a session token.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Opened {
     #[serde(flatten)]
     pub(super) claims: Claims,
-    /// What requests are signed with.
+    /// The secret that requests are signed with.
     pub(super) secret: String,
 }
 
@@ -84,10 +86,10 @@ impl Assumed {
     }
 }
 
-/// Of a key that is good for as long as it exists, ids begin with `BK`; of one that ends, with this.
+/// The prefix of temporary access key ids. The ids of long-term keys begin with `BK`.
 const PREFIX: &str = "BKT";
 
-/// New credentials.
+/// Issues temporary credentials with the given claims.
 pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> Temporary {
     let access_key_id = format!("{PREFIX}{:016X}", entropy.u128() >> 64);
     let mut secret = [0; 30];
@@ -98,7 +100,7 @@ pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> Temp
     Temporary { access_key_id, secret: opened.secret, token }
 }
 
-/// What the token says, if it was made here and for this access key id.
+/// Decrypts a session token. Returns `None` unless this installation issued it for `access_key_id`.
 pub(super) fn open(key: &SealingKey, access_key_id: &str, token: &str) -> Option<Opened> {
     let sealed = URL_SAFE_NO_PAD.decode(token).ok()?;
     serde_json::from_str(&key.unseal(access_key_id, &sealed)?).ok()

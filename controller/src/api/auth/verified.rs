@@ -1,7 +1,7 @@
-//! Tokens that were verified a moment ago. Clients send one token with many calls.
+//! A cache of recently verified tokens. Clients reuse one token for many calls.
 //!
-//! What is remembered is bound to the sealed secret it was verified with: a key that is replaced or removed is asked
-//! for again at once.
+//! Each entry is bound to the sealed secret that the token was verified with, so replacing or removing a key takes
+//! effect immediately.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::Principal;
 use crate::limits::{VERIFIED_TOKEN_LIFE, VERIFIED_TOKENS};
 
-/// The memory.
+/// The cache of verified tokens, keyed by token.
 #[derive(Debug, Default)]
 pub(super) struct Verified(Mutex<HashMap<Box<str>, Entry>>);
 
@@ -24,7 +24,8 @@ pub(super) struct Entry {
 // === impl Verified ===
 
 impl Verified {
-    /// Who sent this token, if it was verified with this secret and its time is not over.
+    /// Returns the cached principal of a token, if the token was verified with this secret and the entry has not
+    /// expired.
     pub(super) fn recall(&self, token: &str, sealed_secret: &[u8], now_unix_ms: i64) -> Option<Principal> {
         let entries = self.0.lock();
         let entry = entries.get(token)?;
@@ -32,7 +33,7 @@ impl Verified {
         holds.then(|| entry.principal.clone())
     }
 
-    /// Remembers a token that is valid until then.
+    /// Caches a verified token until `valid_until_unix_ms`, but for at most `VERIFIED_TOKEN_LIFE`.
     pub(super) fn remember(
         &self,
         token: &str,

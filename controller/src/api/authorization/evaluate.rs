@@ -1,11 +1,11 @@
-//! The decision: which needs of a request the caller's identity meets. It is a pure function.
+//! Evaluates which of a request's required permissions the caller has. It is a pure function.
 //!
 //! | Caller | Rights |
 //! |---|---|
 //! | a key without a user | all |
-//! | a user, or a role with a policy | what the policies say |
+//! | a user, or a role with a policy | those that the policies allow |
 //! | a role without a policy | the default rights; none in strict mode |
-//! | a role in audit mode | the above, and what it had before policies were enforced |
+//! | a role in audit mode | as above, plus the default rights |
 
 use std::sync::LazyLock;
 
@@ -23,7 +23,7 @@ use super::workload::TASKS;
 use crate::api::audit::record::{Checked, Verdict};
 use crate::api::auth::Principal;
 
-/// The default rights of a task, in its own cluster.
+/// The actions that a task may perform in its own cluster if its role has no policy.
 const TASK_ACTIONS: [&str; 13] = [
     "ecs:RunTask",
     "ecs:StopTask",
@@ -46,26 +46,27 @@ static EVERYTHING: LazyLock<Document> = LazyLock::new(|| {
     )
 });
 
-/// A user, a role session or an administrator, with everything that decides about its calls.
+/// A user, a role session or an administrator, with the policies and context needed to authorise its calls.
 pub(super) struct Identity<'a> {
     pub(super) deployment: &'a Installation,
     pub(super) arn: String,
-    /// If it is a role session.
+    /// The ARN of the role, if the identity is a role session.
     pub(super) role_arn: Option<String>,
     pub(super) policies: Policies<'a>,
     pub(super) context: Context,
-    /// Whether it has the default rights, because its role has no policy.
+    /// Whether the identity has the default rights, because its role has no policy.
     pub(super) is_unrestricted: bool,
     pub(super) is_audited: bool,
-    /// Whether it is a service role of a stack, rule or schedule. Those pass the empty task roles that CDK and Terraform create.
+    /// Whether this is the service role of a stack, rule or schedule. Service roles may pass the task roles without
+    /// policies that CDK and Terraform create.
     pub(super) is_service: bool,
-    /// The ARN of its cluster, if it is a task.
+    /// The ARN of the task's cluster, if the identity is a task.
     pub(super) home: Option<String>,
-    /// Why it has no rights at all.
+    /// If set, every request is denied with this reason.
     pub(super) disabled: Option<String>,
 }
 
-/// Checks all needs.
+/// Evaluates every permission in `needs`, and returns the verdicts.
 pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
     let (principal, deployment, list) = (needs.principal, needs.deployment, needs.take());
     let is_assumed = |need: &Need| matches!(need.rule, Rule::Assume(_));
@@ -88,7 +89,8 @@ pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
     list.into_iter().filter_map(|need| identity.check(need)).collect()
 }
 
-/// Whether the principal can do everything: an administrator's key, or a session with the default rights.
+/// Returns whether the principal has full access: an administrator's key, or an assumed-role session whose role's
+/// policies are not enforced.
 pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &Installation) -> bool {
     principal.role == Role::Admin
         || principal.assumed().is_some_and(|assumed| {
@@ -120,7 +122,7 @@ pub(crate) fn trusts_service(
     policy::evaluate(&request, &policies).is_allowed()
 }
 
-/// The message of a denial, as AWS words it.
+/// Formats an access-denied message in AWS's wording.
 pub(super) fn denial(caller: &str, check: &Checked) -> String {
     let Checked { action, resource, reason, .. } = check;
     format!("User: {caller} is not authorized to perform: {action} on resource: {resource} {reason}")
@@ -137,11 +139,11 @@ fn everything() -> Vec<Attached<'static>> {
 // === impl Identity ===
 
 impl<'a> Identity<'a> {
-    /// `inline` is the session policy of the principal.
+    /// Builds the identity of a principal. `inline` is the principal's inline session policy.
     fn of(principal: &'a Principal, inline: Option<&'a Document>, deployment: &'a View) -> Self {
         if let Some(assumed) = principal.assumed() {
             let mut identity = Self::of_role(&assumed.role, &assumed.session, deployment);
-            // A session never gains rights because its role loses its last policy.
+            // A session must not gain the default rights when its role loses its last policy.
             identity.is_unrestricted &= !assumed.is_restricted;
             identity.is_audited &= !assumed.is_restricted;
             identity.is_service = assumed.is_service;
@@ -184,7 +186,7 @@ impl<'a> Identity<'a> {
         identity
     }
 
-    /// A session of the role with this name.
+    /// Builds the identity of a session of the role `name`.
     pub(super) fn of_role(name: &str, session: &str, deployment: &'a Installation) -> Self {
         let scope = deployment.scope();
         let arn = format!("arn:{}:sts::{}:assumed-role/{name}/{session}", scope.partition, scope.account);
@@ -214,7 +216,8 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// A task gets the rights of an enforced role only if the role's trust policy lets ECS assume it.
+    /// Denies everything to a task if its role's policies are enforced and the role's trust policy does not let ECS
+    /// assume it.
     pub(super) fn require_trust(&mut self, name: &str, task_arn: &str) {
         let Some(role) = self.deployment.role(name).filter(|_| !self.is_unrestricted) else { return };
         if !trusts_service(role, TASKS, task_arn, self.deployment) {
@@ -223,7 +226,7 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// `None` for a need that does not apply to this identity.
+    /// Evaluates one required permission. Returns `None` if it does not apply to this identity.
     pub(super) fn check(&self, need: Need) -> Option<Checked> {
         let mut context = self.context.clone();
         let service = need.resource.arn.split(':').nth(2).unwrap_or("aws");
@@ -238,7 +241,7 @@ impl<'a> Identity<'a> {
             }
             Rule::Foreign(_) => return None,
             _ if self.is_unrestricted => {
-                // A resource policy can give more than the default rights.
+                // A resource policy can allow an action that the default rights do not.
                 self.by_default(&need, &context)
                     .or_else(|reason| self.by_policies(&need, &context).map_err(|_| reason))
             }
@@ -282,7 +285,8 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// Tasks under a role that is not enforced would have rights that no policy gave them.
+    /// Checks that `role` may be passed to tasks. Its policies must be enforced, or the tasks would have rights that no
+    /// policy grants.
     fn may_pass(&self, role: &str) -> Result<(), String> {
         let state = if self.deployment.role(role).is_none() {
             "is not in IAM"
@@ -296,7 +300,7 @@ impl<'a> Identity<'a> {
         Err(format!("because the role {state}, and only an administrator may pass such a role"))
     }
 
-    /// The rights that every role had before policies were enforced.
+    /// Checks a required permission against the default rights, which a role has while its policies are not enforced.
     fn by_default(&self, need: &Need, context: &Context) -> Result<(), String> {
         let Some(home) = &self.home else {
             if self.policies.session.is_none() {

@@ -1,7 +1,7 @@
-//! What a task's execution role may fetch when its containers start.
+//! Checks which secrets and files a task's execution role may fetch when the task's containers start.
 //!
-//! A task without an execution role is not checked here: whoever registered or ran it had to be allowed to read its
-//! secrets (see `Needs::run`).
+//! A task without an execution role is not checked here: the caller that registered or ran it needed permission to read
+//! its secrets (see `Needs::run`).
 
 use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
@@ -23,7 +23,7 @@ pub(crate) struct ExecutionRole<'a> {
     record: Option<&'a CallRecord>,
 }
 
-/// Names a source in the audit event of a task that has no execution role.
+/// Records a secret or file in the audit event of a task that has no execution role, without a permission check.
 pub(crate) fn note_unchecked(source: &Source<'_>, home: &RegionView, deployment: &View, record: &CallRecord) {
     let (action, resource) = read_of(source, home, deployment);
     let (action, resource) = (action.to_owned(), resource.arn);
@@ -33,7 +33,7 @@ pub(crate) fn note_unchecked(source: &Source<'_>, home: &RegionView, deployment:
 // === impl ExecutionRole ===
 
 impl<'a> ExecutionRole<'a> {
-    /// `role` is a name or an ARN, and `home` the state of the task's region.
+    /// Resolves a task's execution role. `role` is a name or an ARN, and `home` is the state of the task's region.
     pub(crate) fn new(
         role: &'a str,
         task: &Task,
@@ -51,7 +51,7 @@ impl<'a> ExecutionRole<'a> {
         Self { name, identity, home, deployment, record }
     }
 
-    /// Returns what the ECS agent reports if the role may not read the source.
+    /// Checks that the role may read a secret or file. The error has the wording of AWS's ECS agent.
     pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
         let (action, resource) = read_of(source, self.home, self.deployment);
         let need = Need { action: action.to_owned(), resource, rule: Rule::Policies };

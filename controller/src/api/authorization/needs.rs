@@ -1,4 +1,4 @@
-//! What one request needs: actions on resources, and the condition keys that policies can test.
+//! The permissions that one request needs: actions on resources, and the condition keys that policies can test.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +10,34 @@ use super::resources;
 use crate::api::auth::Principal;
 use crate::limits::AUTHORIZATION_CHECKS;
 
-/// Collects the needs of a request while its declaration runs.
+/// Collects the permissions that a request needs, while the operation's declaration runs.
 pub(crate) struct Needs<'a> {
     /// The state of the request's region.
     pub(crate) view: &'a RegionView,
-    /// The state of the deployment, which has IAM and the access keys.
+    /// The state of the whole installation, which contains IAM and the access keys.
     pub(crate) deployment: &'a View,
     pub(crate) principal: &'a Principal,
-    /// The action by which the Session Manager session that makes this call was granted.
+    /// The IAM action that authorised the Session Manager session, if such a session makes this call.
     pub(crate) granted_by: Option<&'a str>,
     action: &'a str,
-    /// Whether the operation's own action is accounted for.
+    /// Whether the declaration has covered the operation's own action. If not, that action is required on `*`.
     has_own: bool,
     pub(super) keys: Vec<(String, Vec<String>)>,
     list: Vec<Need>,
 }
 
-/// A resource, and what policies can know about it.
+/// A resource, with the tags, condition keys and resource policy that authorisation uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Resource {
     /// The canonical ARN, or `*`.
     pub(crate) arn: String,
     pub(super) tags: BTreeMap<String, String>,
-    /// These override the keys of the request.
+    /// Condition keys of this resource. They override the request's condition keys.
     pub(super) keys: Vec<(&'static str, String)>,
     pub(super) policy: Option<Document>,
 }
 
-/// One action on one resource.
+/// One required permission: an action on a resource.
 #[derive(Debug)]
 pub(super) struct Need {
     pub(super) action: String,
@@ -45,20 +45,21 @@ pub(super) struct Need {
     pub(super) rule: Rule,
 }
 
-/// What decides about a need besides the caller's policies.
+/// An additional rule that applies to a required permission, besides the caller's policies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// Nothing.
+    /// No additional rule: only policies decide.
     Policies,
-    /// No policy can allow it. The text completes "only an administrator may".
+    /// Only administrators are allowed, regardless of policies. The text completes the sentence "only an administrator
+    /// may".
     Administrator(&'static str),
-    /// Tasks will run under the role with this name.
+    /// The caller passes the role with this name to tasks.
     PassToTasks(String),
-    /// The caller gets a session of the role with this name.
+    /// The caller assumes the role with this name.
     Assume(String),
-    /// A task without an execution role will read the secret, on the caller's authority.
+    /// A task without an execution role will read the secret with the caller's permissions.
     Delegated,
-    /// It applies only to a task whose role has no policy, and denies the request for this reason.
+    /// Denies the request with this reason if the caller is a task whose role has no policy. Ignored for other callers.
     Foreign(&'static str),
 }
 
@@ -84,57 +85,59 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// The operation's own action on a resource. Without any, it is needed on `*`.
+    /// Requires the operation's own action on `resource`. If the declaration names no resource, the action is required
+    /// on `*`.
     pub(crate) fn on(&mut self, resource: Resource) {
         self.has_own = true;
         self.push(self.action, resource, Rule::Policies);
     }
 
-    /// The operation's own action on each of the resources that a list names.
+    /// Requires the operation's own action on the resource of each item in `references`.
     pub(crate) fn on_each<T>(&mut self, references: &[T], resource: impl Fn(&T) -> Resource) {
         for reference in references.iter().take(AUTHORIZATION_CHECKS + 1) {
             self.on(resource(reference));
         }
     }
 
-    /// A further action.
+    /// Requires an additional action on `resource`.
     pub(crate) fn also(&mut self, action: &str, resource: Resource) {
         self.push(action, resource, Rule::Policies);
     }
 
-    /// The operation's own action is not needed.
+    /// Declares that the caller needs no permission for the operation's own action.
     pub(crate) fn nothing(&mut self) {
         self.has_own = true;
     }
 
-    /// The request is for administrators only. `what` completes "only an administrator may".
+    /// Restricts the request to administrators. `what` completes the sentence "only an administrator may".
     pub(crate) fn administrator(&mut self, what: &'static str) {
         self.has_own = true;
         self.push(self.action, Resource::any(), Rule::Administrator(what));
     }
 
-    /// `iam:PassRole` for a role that is given to an AWS service other than ECS tasks. See [`Self::run`] for those.
+    /// Requires `iam:PassRole` for a role that is passed to an AWS service. For roles passed to ECS tasks, use
+    /// [`Self::run`].
     pub(crate) fn pass_role(&mut self, role: &str, service: &str) {
         self.also("iam:PassRole", resources::role(role, self.deployment).key("iam:PassedToService", service));
     }
 
-    /// The operation's own action on a role, whose trust policy must also allow it.
+    /// Requires `action` on a role, as the operation's own action. The role's trust policy must also allow it.
     pub(crate) fn assume(&mut self, action: &str, role: &str) {
         self.has_own = true;
         self.push(action, resources::role(role, self.deployment), Rule::Assume(role_name(role).to_owned()));
     }
 
-    /// A condition key of the whole request.
+    /// Sets a condition key for the whole request.
     pub(crate) fn key(&mut self, name: &str, value: impl ToString) {
         self.keys.push((name.to_owned(), vec![value.to_string()]));
     }
 
-    /// A condition key that is absent unless the request has the field.
+    /// Sets a condition key, unless `value` is `None`.
     pub(crate) fn optional_key(&mut self, name: &str, value: Option<impl ToString>) {
         self.keys(name, value);
     }
 
-    /// A condition key with a set of values. It is absent if there are none.
+    /// Sets a multi-valued condition key, unless `values` is empty.
     pub(crate) fn keys(&mut self, name: &str, values: impl IntoIterator<Item = impl ToString>) {
         let values = values.into_iter().take(AUTHORIZATION_CHECKS + 1).map(|value| value.to_string());
         let values: Vec<String> = values.collect();
@@ -143,13 +146,13 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// `aws:RequestTag/*` and `aws:TagKeys`.
+    /// Sets the condition keys `aws:RequestTag/*` and `aws:TagKeys`.
     pub(crate) fn request_tags<K: AsRef<str>, V: AsRef<str>>(
         &mut self,
         tags: impl IntoIterator<Item = (K, V)>,
     ) {
         let mut names = Vec::new();
-        // Policies compare tag keys without case, so tags that differ only by it share one condition key.
+        // Policies compare tag keys case-insensitively, so tags that differ only in case share one condition key.
         let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (key, value) in tags.into_iter().take(AUTHORIZATION_CHECKS + 1) {
             let name = format!("aws:RequestTag/{}", key.as_ref().to_lowercase());
@@ -160,7 +163,7 @@ impl<'a> Needs<'a> {
         self.tag_keys(&names);
     }
 
-    /// `aws:TagKeys`.
+    /// Sets the condition key `aws:TagKeys`.
     pub(crate) fn tag_keys(&mut self, keys: &[String]) {
         self.keys("aws:TagKeys", keys);
     }
@@ -170,7 +173,7 @@ impl<'a> Needs<'a> {
         self.action.rsplit(':').next().unwrap_or(self.action)
     }
 
-    /// Whether the request needs more checks, or has more condition values, than are evaluated.
+    /// Returns whether the request exceeds the limit on permission checks or on condition values.
     pub(super) fn is_full(&self) -> bool {
         let values: usize = self.keys.iter().map(|(_, values)| values.len()).sum();
         self.list.len() > AUTHORIZATION_CHECKS || values > AUTHORIZATION_CHECKS
@@ -182,7 +185,7 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// All needs, the operation's own action first.
+    /// Takes all required permissions, with the operation's own action first.
     pub(super) fn take(&mut self) -> Vec<Need> {
         if !self.has_own {
             let need =
@@ -200,12 +203,12 @@ impl Resource {
         Self { arn: arn.into(), tags: BTreeMap::new(), keys: Vec::new(), policy: None }
     }
 
-    /// `*`: for actions without a resource, and for references that the handler will reject.
+    /// Returns the resource `*`, for actions without a resource and for references that the handler will reject.
     pub(crate) fn any() -> Self {
         Self::new("*")
     }
 
-    /// Adds `aws:ResourceTag/*`.
+    /// Adds the resource's tags, for the condition keys `aws:ResourceTag/*`.
     pub(crate) fn tags<K: AsRef<str>, V: AsRef<str>>(
         mut self,
         tags: impl IntoIterator<Item = (K, V)>,
@@ -227,7 +230,7 @@ impl Resource {
         Self { policy: policy.cloned(), ..self }
     }
 
-    /// Another resource with the same tags and keys, such as a deployment of a service.
+    /// Returns a sub-resource with the same tags and condition keys, such as a deployment of a service.
     pub(crate) fn part(&self, arn: impl Into<String>) -> Self {
         Self { arn: arn.into(), ..self.clone() }
     }

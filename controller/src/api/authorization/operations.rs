@@ -1,4 +1,4 @@
-//! The table in which every operation declares what a request needs.
+//! The table in which every operation declares the permissions that its requests need.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -7,27 +7,27 @@ use berth_proto::rpc::Portable;
 
 use super::Needs;
 
-/// The declarations of all services, by package and operation.
+/// The permission declarations of all services, by package and operation.
 #[derive(Default)]
 pub(crate) struct Operations {
     table: BTreeMap<&'static str, BTreeMap<&'static str, Operation>>,
-    /// Of the declarations that follow.
+    /// The protobuf package to which subsequent declarations are added.
     package: &'static str,
     prefix: &'static str,
 }
 
-/// One declaration.
+/// The permission declaration of one operation.
 pub(crate) struct Operation {
-    /// As policies name it, such as `ecs:RunTask`.
+    /// The IAM action, such as `ecs:RunTask`.
     pub(crate) action: String,
-    /// The Rust type of its request, if the declaration reads it.
+    /// The name of the request's Rust type, if the declaration inspects the request.
     #[cfg_attr(not(test), expect(dead_code, reason = "tests compare it with the schema"))]
     pub(crate) request_type: Option<&'static str>,
     declare: Declare,
     decode: fn(&[u8]) -> Option<Box<dyn Any>>,
 }
 
-/// Returns false for a request of another type.
+/// Adds the permissions that a request needs to a `Needs`. Returns false if the request has the wrong type.
 type Declare = Box<dyn Fn(&dyn Any, &mut Needs<'_>) -> bool + Send + Sync>;
 
 /// Declares operations by their request types, from the package that the caller imports as `pb`.
@@ -50,12 +50,12 @@ impl Operations {
         declare(self);
     }
 
-    /// Sets the service prefix of the actions that follow. It is `berth` unless set.
+    /// Sets the IAM service prefix for the actions of subsequent declarations. The default is `berth`.
     pub(crate) fn prefix(&mut self, prefix: &'static str) {
         self.prefix = prefix;
     }
 
-    /// Declares an operation whose needs depend on the request.
+    /// Declares an operation whose required permissions depend on the request.
     pub(crate) fn add<Q: Portable>(&mut self, name: &'static str, declare: fn(&Q, &mut Needs<'_>)) {
         let declare: Declare = Box::new(move |message, needs| {
             message.downcast_ref().map(|request| declare(request, needs)).is_some()
@@ -64,12 +64,12 @@ impl Operations {
         self.insert(name, Some(std::any::type_name::<Q>()), declare, decode);
     }
 
-    /// Declares operations that need their action on `*`.
+    /// Declares operations that require their IAM action on the resource `*`.
     pub(crate) fn any_resource(&mut self, names: &[&'static str]) {
         self.fixed(names, |_| {});
     }
 
-    /// Declares operations that no policy can allow.
+    /// Declares operations that only administrators may call, regardless of policies.
     pub(crate) fn administrator(&mut self, names: &[&'static str]) {
         self.fixed(names, |needs| needs.administrator("call it"));
     }
@@ -79,13 +79,13 @@ impl Operations {
         self.fixed(names, |needs| needs.nothing());
     }
 
-    /// The declaration of `/package.Service/Method`.
+    /// Returns the permission declaration for a gRPC path, `/package.Service/Method`.
     pub(crate) fn get(&self, path: &str) -> Option<&Operation> {
         let (service, method) = path.strip_prefix('/')?.split_once('/')?;
         self.table.get(service.rsplit_once('.')?.0)?.get(method)
     }
 
-    /// The packages and names of all declarations.
+    /// Returns the package and the name of every declared operation.
     #[cfg(test)]
     pub(crate) fn names(&self) -> impl Iterator<Item = (&str, &str)> {
         self.table.iter().flat_map(|(package, all)| all.keys().map(move |name| (*package, *name)))
@@ -118,12 +118,12 @@ impl Operations {
 // === impl Operation ===
 
 impl Operation {
-    /// Adds what the request needs. Returns false if it is not this operation's request.
+    /// Adds the permissions that the request needs. Returns false if `message` is not this operation's request type.
     pub(super) fn declare(&self, message: &dyn Any, needs: &mut Needs<'_>) -> bool {
         (self.declare)(message, needs)
     }
 
-    /// The request, if the declaration reads it and it can be decoded.
+    /// Decodes the request. Returns `None` if the declaration does not inspect the request, or if decoding fails.
     pub(super) fn decode(&self, encoded: &[u8]) -> Option<Box<dyn Any>> {
         (self.decode)(encoded)
     }

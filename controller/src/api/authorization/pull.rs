@@ -1,7 +1,7 @@
-//! Whether a workload may pull from a repository of the built-in registry.
+//! Checks whether a workload may pull from a repository of the built-in registry.
 //!
-//! Its execution role is checked as for secrets. Without one the host pulls, as with ECS's EC2 launch type. A host may pull
-//! from every repository whose policy does not deny it.
+//! The workload's execution role is checked, as it is for secrets. Without an execution role the host pulls with its
+//! own identity, as with ECS's EC2 launch type. A host may pull from every repository whose policy does not deny it.
 
 use std::sync::LazyLock;
 
@@ -29,7 +29,7 @@ static HOST_POLICY: LazyLock<Document> = LazyLock::new(|| {
     )
 });
 
-/// Who pulls.
+/// The workload and the container instance on whose behalf an image is pulled.
 pub(crate) struct Puller<'a> {
     /// The execution role, as a name or an ARN.
     pub(crate) role: Option<&'a str>,
@@ -46,7 +46,7 @@ pub(crate) struct Puller<'a> {
 // === impl Puller ===
 
 impl Puller<'_> {
-    /// Returns the first denial.
+    /// Checks the permissions that a pull needs, and returns the first denial.
     pub(crate) fn check(
         &self,
         repository: &str,

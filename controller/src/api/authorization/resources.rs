@@ -1,7 +1,8 @@
-//! The resources that the declarations of several services name.
+//! Builds the IAM resources that the permission declarations of several services share.
 //!
-//! Each is resolved by the function that the handlers use, so a policy sees one canonical ARN however the request spells
-//! it. A resource that does not exist has the ARN that it would have. A reference that the handler rejects is `*`.
+//! References are resolved by the same functions that the handlers use, so a policy sees one canonical ARN however the
+//! request spells it. A resource that does not exist gets the ARN that it would have. A reference that the handler will
+//! reject resolves to `*`.
 
 use berth_model::access::role_name;
 use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
@@ -20,13 +21,13 @@ use super::{Needs, Resource};
 /// The condition key with the ARN of the cluster.
 pub(crate) const CLUSTER: &str = "ecs:cluster";
 
-/// An ARN of this region and account.
+/// Formats an ARN in the region and account of `view`.
 pub(crate) fn arn(service: &str, resource: impl std::fmt::Display, view: &State) -> String {
     let scope = view.scope();
     format!("arn:{}:{service}:{}:{}:{resource}", scope.partition, scope.region, scope.account)
 }
 
-/// An S3 bucket, with its policy.
+/// Returns the IAM resource for an S3 bucket, with its bucket policy.
 pub(crate) fn bucket(name: &str, deployment: &Installation) -> Resource {
     let account = deployment.scope().account.as_str();
     let resource = Resource::new(s3::arn(name, deployment)).key("s3:ResourceAccount", account);
@@ -34,12 +35,12 @@ pub(crate) fn bucket(name: &str, deployment: &Installation) -> Resource {
     resource.tags(&found.settings.tags).policy(found.policy.as_ref())
 }
 
-/// An S3 object, with the policy of its bucket.
+/// Returns the IAM resource for an S3 object, with the policy of its bucket.
 pub(crate) fn object(bucket_name: &str, key: &str, deployment: &Installation) -> Resource {
     Resource { arn: s3::arn(&format!("{bucket_name}/{key}"), deployment), ..bucket(bucket_name, deployment) }
 }
 
-/// The keys and values of ECS's tags.
+/// Returns ECS tags as key-value pairs.
 pub(crate) fn pairs(tags: &[ecs::Tag]) -> impl Iterator<Item = (&str, &str)> {
     tags.iter().map(|tag| (tag.key(), tag.value()))
 }
@@ -48,19 +49,19 @@ fn stored(tags: &[Tag]) -> impl Iterator<Item = (&str, &str)> {
     tags.iter().map(|tag| (tag.key.as_str(), tag.value.as_str()))
 }
 
-/// The cluster that a request names, or `default`.
+/// Returns the IAM resource for the cluster that a request names, or for `default` if it names none.
 pub(crate) fn cluster(reference: &str, view: &State) -> Resource {
     let Ok(name) = name::cluster(Some(reference), view) else { return Resource::any() };
     let tags = view.active_cluster(&name).into_iter().flat_map(|cluster| pairs(&cluster.spec.tags));
     in_cluster(view.scope().cluster(&name), &name, view).tags(tags)
 }
 
-/// A resource of a cluster.
+/// Returns an IAM resource with the `ecs:cluster` condition key set.
 pub(crate) fn in_cluster(arn: String, cluster: &ClusterName, view: &State) -> Resource {
     Resource::new(arn).key(CLUSTER, view.scope().cluster(cluster))
 }
 
-/// The key of the service that a request names.
+/// Resolves a service name or ARN in a request to its `ServiceKey`.
 pub(crate) fn service_key(cluster: &str, reference: &str, view: &State) -> Option<ServiceKey> {
     name::service(reference, &name::cluster(Some(cluster), view).ok()?, view).ok()
 }
@@ -75,7 +76,7 @@ pub(crate) fn service_of(key: &ServiceKey, view: &State) -> Resource {
     in_cluster(arn.clone(), &key.cluster, view).key("ecs:service", arn).tags(tags)
 }
 
-/// The cluster and id of the task that a request names.
+/// Resolves a task id or ARN in a request to its cluster and id.
 pub(crate) fn task_id(cluster: &str, reference: &str, view: &State) -> Option<(ClusterName, TaskId)> {
     let cluster = name::cluster(Some(cluster), view).ok()?;
     let id = name::task(reference, &cluster, view).ok()?;
@@ -86,7 +87,8 @@ pub(crate) fn task(cluster: &str, reference: &str, view: &State) -> Resource {
     task_id(cluster, reference, view).map(|(cluster, id)| task_of(&cluster, id, view)).unwrap_or_default()
 }
 
-/// A task's ARN does not say whose it is, so it also has the keys `ecs:service` and `ecs:task-definition`.
+/// Returns the IAM resource for a task. A task ARN does not identify its service or task definition, so the resource
+/// also has the condition keys `ecs:service` and `ecs:task-definition`.
 pub(crate) fn task_of(cluster: &ClusterName, id: TaskId, view: &State) -> Resource {
     let scope = view.scope();
     let Some(task) = view.task(id) else { return in_cluster(scope.task(cluster, id), cluster, view) };
@@ -110,7 +112,7 @@ pub(crate) fn instance_of(cluster: &ClusterName, id: InstanceId, view: &State) -
     in_cluster(view.instance_arn(id, cluster), found.map_or(cluster, |it| &it.cluster), view).tags(tags)
 }
 
-/// The revision that `family`, `family:revision` or an ARN means.
+/// Returns the IAM resource for a task definition, given as `family`, `family:revision` or an ARN.
 pub(crate) fn definition(reference: &str, view: &State) -> Resource {
     if let Ok(Some(found)) = name::task_definition(reference, view) {
         return definition_of(found, view);
@@ -126,12 +128,12 @@ pub(crate) fn definition_of(definition: &TaskDefinition, view: &State) -> Resour
     Resource::new(view.scope().task_definition(&definition.key)).tags(stored(&definition.tags))
 }
 
-/// A revision of a family whose number is not known yet.
+/// Returns the IAM resource `family:*`, for a task definition whose revision number is not known yet.
 pub(crate) fn any_revision(family: &str, view: &State) -> Resource {
     Resource::new(arn("ecs", format_args!("task-definition/{family}:*"), view))
 }
 
-/// The role that a name or an ARN means.
+/// Returns the IAM resource for a role, given as a name or an ARN.
 pub(crate) fn role(reference: &str, deployment: &Installation) -> Resource {
     let name = role_name(reference);
     match deployment.role(name) {
@@ -140,7 +142,7 @@ pub(crate) fn role(reference: &str, deployment: &Installation) -> Resource {
     }
 }
 
-/// The secret that a name, an ARN or a partial ARN means.
+/// Returns the IAM resource for a secret, given as a name, an ARN or a partial ARN.
 pub(crate) fn secret(reference: &str, view: &State) -> Resource {
     match secrets::find(reference, view) {
         Ok(found) => {
@@ -153,7 +155,7 @@ pub(crate) fn secret(reference: &str, view: &State) -> Resource {
     }
 }
 
-/// A repository of images, with its tags and its policy.
+/// Returns the IAM resource for an ECR repository, with its tags and its policy.
 pub(crate) fn repository(name: &str, view: &State) -> Resource {
     let resource = Resource::new(berth_model::ecr::view::arn(name, view));
     match view.ecr().repositories.get(name) {
@@ -162,12 +164,12 @@ pub(crate) fn repository(name: &str, view: &State) -> Resource {
     }
 }
 
-/// A secret whose random suffix is not known yet.
+/// Returns the IAM resource for a new secret, whose ARN's random suffix is not known yet.
 pub(crate) fn new_secret(name: &str, view: &State) -> Resource {
     Resource::new(arn("secretsmanager", format_args!("secret:{name}-??????"), view))
 }
 
-/// The parameter that a name or an ARN means, with or without a version or label.
+/// Returns the IAM resource for an SSM parameter, given as a name or an ARN with an optional version or label.
 pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
     let selected = || parameters::find(reference.rsplit_once(':')?.0, view);
     match parameters::find(reference, view).or_else(selected) {
@@ -183,18 +185,19 @@ pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
     }
 }
 
-/// The ARN of one of AWS's public parameters, which has no account.
+/// Returns the ARN of one of AWS's public SSM parameters. These ARNs have no account id.
 pub(crate) fn public_parameter(name: &str, view: &State) -> String {
     format!("arn:{}:ssm:{}::parameter{name}", view.scope().partition, view.scope().region)
 }
 
-/// A log group, or with `stream` one of its streams. As on AWS, the group's ARN ends with `:log-stream:`.
+/// Returns the IAM resource for a log stream, or for the log group if `stream` is empty. As on AWS, the group's ARN
+/// ends with `:log-stream:`.
 pub(crate) fn log_stream(group: &str, stream: &str, view: &State) -> Resource {
     let tags = view.log_group(group).into_iter().flat_map(|group| &group.tags);
     Resource::new(format!("{}:log-stream:{stream}", view.scope().log_group(group))).tags(tags)
 }
 
-/// A security group that exists, or one whose id is not known.
+/// Returns the IAM resource for a security group. If `group` is `None`, the id in the ARN is `*`.
 pub(crate) fn security_group(group: Option<&SecurityGroup>, view: &State) -> Resource {
     let id = group.map_or("*", |group| &group.id);
     let tags = group.into_iter().flat_map(|group| &group.tags);
@@ -204,7 +207,7 @@ pub(crate) fn security_group(group: Option<&SecurityGroup>, view: &State) -> Res
 // === impl Needs ===
 
 impl Needs<'_> {
-    /// Sets `ecs:cluster` for the whole request.
+    /// Sets the condition key `ecs:cluster` for the whole request.
     pub(crate) fn in_cluster(&mut self, reference: &str) {
         let name = name::cluster(Some(reference), self.view).ok();
         self.optional_key(CLUSTER, name.map(|name| self.view.scope().cluster(&name)));

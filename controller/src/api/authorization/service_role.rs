@@ -1,4 +1,4 @@
-//! Whether the role of an event target may do something that is not a call of the API, such as invoking a webhook.
+//! Authorises actions of an event target's role that are not API calls, such as invoking a webhook.
 
 use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
@@ -9,7 +9,8 @@ use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use crate::api::audit::record::Verdict;
 
-/// Only the role's policies count, as for a session of `Client::assume`, which checks the trust policy. Returns the denial.
+/// Checks that a role may perform `action` on `resource`, and returns the denial message if not. Only the role's own
+/// policies apply. The trust policy is checked separately, by `Client::assume`.
 pub(crate) fn check(
     role_arn: &str,
     action: &str,

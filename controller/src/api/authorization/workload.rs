@@ -1,4 +1,5 @@
-//! What a request needs because it makes containers run: their roles, their secrets and their access to the host.
+//! The permissions that a request needs because it runs containers: for their roles, their secrets and their access to
+//! the host.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::limits::AUTHORIZATION_CHECKS;
 /// The service principal under which tasks assume their roles.
 pub(super) const TASKS: &str = "ecs-tasks.amazonaws.com";
 
-/// A task definition, registered or not, with the overrides of a task.
+/// A task definition, which need not be registered, together with a task's overrides.
 #[derive(Clone, Copy)]
 pub(crate) struct Workload<'a> {
     pub(crate) definition: &'a ecs::TaskDefinition,
@@ -48,7 +49,7 @@ impl<'a> Workload<'a> {
         self.task_role().into_iter().chain(self.execution_role())
     }
 
-    /// Everything that is fetched when its containers start.
+    /// Returns the secrets, parameters and environment files that are fetched when the workload's containers start.
     fn sources(self) -> impl Iterator<Item = Source<'a>> {
         let own = self.definition.container_definitions.iter().flat_map(|container| {
             let options = container.log_configuration.iter().flat_map(|log| &log.secret_options);
@@ -70,7 +71,7 @@ impl<'a> Workload<'a> {
         self.definition.container_definitions.iter().any(ecs::ContainerDefinition::privileged)
     }
 
-    /// Whether its containers are less isolated from the host than Docker's defaults make them.
+    /// Returns whether the workload's containers are less isolated from the host than with Docker's defaults.
     fn has_host_access(self) -> bool {
         let definition = self.definition;
         definition.network_mode() == ecs::NetworkMode::Host
@@ -85,7 +86,7 @@ fn chosen<'a>(overridden: Option<&'a str>, own: &'a str) -> Option<&'a str> {
     overridden.into_iter().chain([own]).find(|role| !role.is_empty())
 }
 
-/// Driver options can bind any path of the host.
+/// Returns whether a volume can expose host files. Driver options count, because they can bind-mount any host path.
 fn mounts_host(volume: &ecs::Volume) -> bool {
     volume.host.as_ref().is_some_and(|host| !host.source_path().is_empty())
         || volume.docker_volume_configuration.as_ref().is_some_and(|docker| !docker.driver_opts.is_empty())
@@ -110,7 +111,7 @@ fn reaches_host(container: &ecs::ContainerDefinition) -> bool {
         || container.docker_options.as_ref().is_some_and(by_docker)
 }
 
-/// The action and the resource by which a source is read, as on ECS.
+/// Returns the IAM action and resource that ECS requires for reading a secret, parameter or environment file.
 pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View) -> (&'static str, Resource) {
     match source {
         Source::Secret(id) => {
@@ -119,7 +120,7 @@ pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View)
         Source::Parameter(id) => {
             ("ssm:GetParameters", resources::parameter(id, &deployment.where_is(id, home)))
         }
-        // Without such an object the ARN names a parameter, to which no bucket policy may give access.
+        // An ARN that matches no S3 object is treated as an SSM parameter, so no bucket policy may apply to it.
         Source::Object(arn) => match s3::view::locate(arn, deployment) {
             Some(found) => ("s3:GetObject", resources::object(found.bucket_name, found.key, deployment)),
             None => ("s3:GetObject", Resource::new(*arn)),
@@ -130,7 +131,8 @@ pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View)
 // === impl Needs ===
 
 impl Needs<'_> {
-    /// The request runs a registered task definition. The handler rejects one that does not exist.
+    /// Requires the permissions to run a registered task definition. If it does not exist, the handler rejects the
+    /// request.
     pub(crate) fn run_definition(&mut self, reference: &str, overrides: Option<&ecs::TaskOverride>) {
         let view = self.view;
         self.key("ecs:task-definition", resources::definition(reference, view).arn);
@@ -139,10 +141,10 @@ impl Needs<'_> {
         }
     }
 
-    /// The request registers or runs a workload.
+    /// Requires the permissions to register or run a workload.
     ///
-    /// The caller must be allowed to pass its roles. Without an execution role, the caller must itself be allowed to read
-    /// its secrets.
+    /// The caller must be allowed to pass the workload's roles. If there is no execution role, the caller must itself
+    /// be allowed to read the workload's secrets.
     pub(crate) fn run(&mut self, workload: Workload<'_>) {
         self.key("ecs:privileged", workload.is_privileged());
         self.optional_key("ecs:task-cpu", size::cpu_units(workload.definition.cpu()).ok());
@@ -166,7 +168,8 @@ impl Needs<'_> {
         self.confine(workload);
     }
 
-    /// If the caller is a task whose role has no policy, the workload must not have anything that the task lacks.
+    /// Prevents privilege escalation by a task whose role has no policy: the workload that it runs must not have roles,
+    /// secrets or host access that the task itself lacks.
     pub(crate) fn confine(&mut self, workload: Workload<'_>) {
         let Some(caller) = &self.principal.task else { return };
         let (view, deployment) = (self.view, self.deployment);

@@ -1,4 +1,5 @@
-//! The limits of each operation, from the generated `table.txt`, and as much of the schema as is needed to find them.
+//! The length limits of each operation, from the generated `table.txt`, and the parts of the protobuf schema that are
+//! needed to apply them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,46 +8,46 @@ use prost_reflect::{FieldDescriptor, MessageDescriptor};
 
 use crate::api::descriptors::POOL;
 
-/// Packages that only Berth's own processes call. Their messages have their own limits.
+/// Packages that only Berth's own processes call. Their messages are limited elsewhere.
 const INTERNAL: [&str; 4] = ["agent", "blob", "peer", "traffic"];
-/// Page tokens are Berth's own, and may be longer than AWS's.
+/// Pagination tokens are exempt, because Berth generates them and they may be longer than AWS's.
 const EXEMPT: [&str; 2] = ["Marker", "NextToken"];
 
 pub(super) static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
-/// See the module.
+/// The length limits of all operations, and the layout of their messages.
 pub(super) struct Table {
-    /// By gRPC path.
+    /// The operations, keyed by gRPC path.
     pub(super) operations: BTreeMap<String, Operation>,
     pub(super) messages: Vec<Message>,
 }
 
 pub(super) struct Operation {
-    /// Such as `ecs`.
+    /// The short name of the protobuf package, such as `ecs`.
     pub(super) package: String,
     pub(super) name: String,
-    /// The index of its request among the messages.
+    /// The index of the request message in `Table::messages`.
     pub(super) input: usize,
     pub(super) limits: Limits,
 }
 
-/// The limit of a value, and those of the values in it.
+/// The length limit of a value, and the limits of the values nested in it.
 #[derive(Default)]
 pub(super) struct Limits {
-    /// Characters of a string, or items of a list or map.
+    /// The maximum number of characters of a string, or of items of a list or map.
     pub(super) max: Option<usize>,
     inner: Vec<(&'static str, Limits)>,
 }
 
 pub(super) struct Message {
     pub(super) fields: Vec<Field>,
-    /// It only wraps a list, and has no level of its own in AWS's model.
+    /// Whether the message only wraps a list, and so adds no nesting level in AWS's model.
     pub(super) is_bare_list: bool,
 }
 
 pub(super) struct Field {
     pub(super) number: u32,
-    /// As AWS names it.
+    /// The field's name in AWS's model.
     pub(super) name: Box<str>,
     pub(super) cardinality: Cardinality,
     pub(super) kind: Kind,
@@ -65,11 +66,11 @@ pub(super) enum Kind {
     Message(usize),
     /// Integers, booleans and enums. A list of them may be packed.
     Varint,
-    /// Likewise, with this many bytes each.
+    /// A fixed-width number of this many bytes. A list of them may be packed.
     Fixed(usize),
 }
 
-/// Package, operation, path and limit of every row that is enforced.
+/// Returns the package, operation, field path and limit of every enforced row of `table.txt`.
 pub(super) fn rows() -> impl Iterator<Item = (&'static str, &'static str, &'static str, usize)> {
     let row = |line: &'static str| {
         let mut words = line.split(' ');
@@ -118,7 +119,7 @@ impl Table {
 // === impl Limits ===
 
 impl Limits {
-    /// The limits one step further down the path.
+    /// Returns the limits of the nested field `step`, which are empty if it has none.
     pub(super) fn of(&self, step: &str) -> &Self {
         static NONE: Limits = Limits { max: None, inner: Vec::new() };
         self.inner.iter().find(|(name, _)| *name == step).map_or(&NONE, |(_, limits)| limits)

@@ -1,4 +1,4 @@
-//! Every row of the table at its limit and one beyond, and encodings that only gRPC clients can send.
+//! Tests every row of the length table at its limit and one above it, and encodings that only gRPC clients can send.
 
 use berth_proto::cloudwatch::v1 as watch;
 use berth_proto::codedeploy::v1::CreateDeploymentGroupRequest;
@@ -25,7 +25,7 @@ fn record(number: u32, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A value whose part at `path` has this length; `None` if the schema does not have that member.
+/// Encodes a value whose field at `path` has the given length. Returns `None` if the schema has no such field.
 fn encoded(kind: Kind, path: &[&str], length: usize) -> Option<Vec<u8>> {
     let Kind::Message(index) = kind else { return Some("é".repeat(length).into_bytes()) };
     let message = &TABLE.messages[index];

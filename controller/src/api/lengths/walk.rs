@@ -7,7 +7,7 @@ use super::table::{Cardinality, Field, Kind, Limits, Operation, TABLE};
 use crate::document::{Size, TooLarge};
 use crate::limits::REQUEST_DEPTH;
 
-/// Why a request is rejected. It never quotes a value, which may be a secret.
+/// The reason why a request is rejected. The message never quotes a value, which could be a secret.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Violation {
     #[error(
@@ -40,7 +40,7 @@ pub(super) fn request(operation: &Operation, message: &[u8]) -> Result<(), Viola
 // === impl Walk ===
 
 impl Walk {
-    /// A message may come in several parts, which protobuf merges.
+    /// Checks one message. It may be encoded in several `parts`, which protobuf merges.
     fn message(&mut self, index: usize, parts: &[Record<'_>], limits: &Limits) -> Result<(), Violation> {
         self.size.add_structure()?;
         self.depth += 1;
@@ -103,7 +103,7 @@ fn check(limits: &Limits, length: impl FnOnce() -> usize) -> Result<(), Violatio
         .map_or(Ok(()), |max| Err(Violation::Length { path: String::new(), max }))
 }
 
-/// How many items of a list one record holds.
+/// Returns the number of list items in one record. A packed record has several.
 fn items(kind: Kind, bytes: &[u8]) -> usize {
     match kind {
         Kind::Text | Kind::Message(_) => 1,
@@ -128,7 +128,7 @@ fn record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, Violation> {
 // === impl Violation ===
 
 impl Violation {
-    /// Puts a step in front of the path.
+    /// Prepends `step` to the violation's field path.
     fn at(mut self, step: &str) -> Self {
         if let Self::Length { path, .. } = &mut self {
             *path = if path.is_empty() { step.to_owned() } else { format!("{step}.{path}") };

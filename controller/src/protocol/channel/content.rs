@@ -1,4 +1,4 @@
-//! What is said in JSON on a data channel.
+//! The JSON payloads of a Session Manager data channel.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use super::message::{Kind, Message};
 use crate::api::auth::grant::GrantedPort;
 use crate::api::edge::RequestId;
 
-/// The client proves by its token which session it is for.
+/// The client's first message, with the token that authorises it for the session.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Opening {
     pub(super) token_value: String,
 }
 
-/// One message was received.
+/// The acknowledgement of one received message.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Acknowledgement {
@@ -23,7 +23,7 @@ pub(super) struct Acknowledgement {
     is_sequential_message: bool,
 }
 
-/// What the client is asked to do before anything else.
+/// The first message to the client, which requests a session type.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct HandshakeRequest {
@@ -45,7 +45,7 @@ struct SessionType {
     properties: serde_json::Value,
 }
 
-/// What it did.
+/// The client's reply to the handshake request, with the result of each requested action.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct HandshakeResponse {
@@ -61,23 +61,23 @@ struct ProcessedAction {
     error: Option<String>,
 }
 
-/// Nothing more is asked of it.
+/// The message to the client that ends the handshake.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct HandshakeComplete {
-    /// In nanoseconds.
+    /// The duration of the handshake, in nanoseconds.
     handshake_time_to_complete: u64,
     customer_message: &'static str,
 }
 
-/// How large the client's terminal is.
+/// The size of the client's terminal.
 #[derive(Debug, Deserialize)]
 pub(super) struct Size {
     pub(super) cols: u32,
     pub(super) rows: u32,
 }
 
-/// It is over.
+/// The message that notifies the client that the session has ended.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Closed<'a> {
@@ -87,31 +87,32 @@ pub(super) struct Closed<'a> {
     pub(super) session_id: &'a str,
     pub(super) message_type: &'static str,
     pub(super) schema_version: u32,
-    /// Why, if there is something to say.
+    /// The reason why the session ended. Empty after a normal end.
     pub(super) output: &'a str,
 }
 
-/// What the agents of AWS call themselves; from some version on, clients expect more of an agent than is here.
+/// The SSM Agent version that is reported for terminals. With later versions, clients expect features that Berth does
+/// not implement.
 const AGENT_VERSION: &str = "3.0.0.0";
 
-/// From this version on, clients send several connections over one channel, and leave it to the channel to see whether the
-/// other side is there. Source: session-manager-plugin, `config.go`.
+/// The SSM Agent version that is reported for port forwarding. From this version on, clients multiplex connections over
+/// one channel, and leave keep-alives to the channel. Source: session-manager-plugin, `config.go`.
 const PORT_AGENT_VERSION: &str = "3.1.1600.0";
 
-/// A command at a terminal.
+/// The session type for an interactive command.
 const TERMINAL: &str = "InteractiveCommands";
-/// Connections to a port.
+/// The session type for port forwarding.
 const PORT: &str = "Port";
-/// What clients call a port of theirs that leads to one elsewhere.
+/// The `type` property that makes the client listen on a local port and forward its connections.
 const FORWARDING: &str = "LocalPortForwarding";
 
-/// How an action that was done is told.
+/// The `ActionStatus` with which the client reports a successful action.
 const DONE: i64 = 1;
 
 // === impl Acknowledgement ===
 
 impl Acknowledgement {
-    /// Of this message.
+    /// Creates the acknowledgement of `message`.
     pub(super) fn of(message: &Message) -> Self {
         Self {
             acknowledged_message_type: message.kind.name().to_owned(),
@@ -125,13 +126,14 @@ impl Acknowledgement {
 // === impl HandshakeRequest ===
 
 impl HandshakeRequest {
-    /// The client is to be a terminal.
+    /// Creates the handshake request for an interactive terminal.
     pub(super) fn terminal() -> Self {
         let action_parameters = SessionType { session_type: TERMINAL, properties: serde_json::Value::Null };
         Self::to_be(AGENT_VERSION, action_parameters)
     }
 
-    /// The client is to carry connections: those to a port of its own or, when there is only one, what it reads and writes.
+    /// Creates the handshake request for port forwarding. The client forwards either the connections to a local port,
+    /// or its standard input and output as a single connection.
     pub(super) fn port(granted: &GrantedPort) -> Self {
         let mut properties: serde_json::Map<String, serde_json::Value> =
             granted.local.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
@@ -152,7 +154,7 @@ impl HandshakeRequest {
 // === impl HandshakeResponse ===
 
 impl HandshakeResponse {
-    /// What the client could not do.
+    /// Returns the error of the first action that the client failed to perform, if any.
     pub(super) fn failure(&self) -> Option<&str> {
         let failed = self.processed_client_actions.iter().find(|action| action.action_status != DONE)?;
         Some(failed.error.as_deref().filter(|error| !error.is_empty()).unwrap_or("no reason given"))
@@ -162,14 +164,14 @@ impl HandshakeResponse {
 // === impl HandshakeComplete ===
 
 impl HandshakeComplete {
-    /// After this time.
+    /// Creates the message for a handshake that took `elapsed`.
     pub(super) fn after(elapsed: std::time::Duration) -> Self {
         let nanoseconds = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
         Self { handshake_time_to_complete: nanoseconds, customer_message: "" }
     }
 }
 
-/// JSON of what certainly has one.
+/// Serialises a payload as JSON. The payload types of this module cannot fail to serialise.
 pub(super) fn json(content: &impl Serialize) -> bytes::Bytes {
     serde_json::to_vec(content).expect("texts and numbers have a JSON form").into()
 }

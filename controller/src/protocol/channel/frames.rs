@@ -1,18 +1,18 @@
-//! Frames of smux, version 1, in which AWS's plugin sends many connections over one data channel.
+//! The frames of smux version 1, with which AWS's session-manager-plugin multiplexes connections over one data channel.
 //!
 //! ```text
 //!   0 1  version, 1
-//!   1 1  what it is: 0 begins a connection, 1 ends it, 2 are bytes, 3 is nothing
-//!   2 2  length of the bytes, the lower half first
-//!   4 4  number of the connection, the lower half first
-//!   8    the bytes
+//!   1 1  type: 0 opens a connection, 1 closes it, 2 is data, 3 is a no-op
+//!   2 2  payload length, little-endian
+//!   4 4  connection id, little-endian
+//!   8    payload
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 8;
-/// What one frame carries at most. Source: the default of smux.
+/// The maximum payload of one frame. Source: the default of smux.
 const PAYLOAD_BYTES: usize = 32 << 10;
 
 const BEGIN: u8 = 0;
@@ -20,35 +20,35 @@ const END: u8 = 1;
 const BYTES: u8 = 2;
 const NOTHING: u8 = 3;
 
-/// What the client says of one of its connections.
+/// An smux frame from the client, with the id of its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// There is one more.
+    /// The client opened a connection.
     Begin(u32),
-    /// It is closed: nothing more is wanted of it.
+    /// The client closed a connection.
     End(u32),
-    /// It sends this.
+    /// The client sent data on a connection.
     Bytes(u32, Bytes),
 }
 
-/// The bytes are none that the plugin sends.
+/// The error for client data that is not smux frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client does not support multiplexing: use session-manager-plugin 1.2 or newer")]
 pub(super) struct NotFrames;
 
-/// What has arrived, and is not read as frames yet.
+/// A buffer of received bytes that have not been decoded into frames yet.
 #[derive(Debug, Default)]
 pub(super) struct Frames(BytesMut);
 
 // === impl Frames ===
 
 impl Frames {
-    /// Something arrives.
+    /// Appends received bytes to the buffer.
     pub(super) fn arrive(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The next frame, once all of it has arrived.
+    /// Decodes the next frame. Returns `None` until a complete frame has arrived.
     pub(super) fn next(&mut self) -> Result<Option<Frame>, NotFrames> {
         loop {
             let Some(mut header) = self.0.get(..HEADER_BYTES) else { return Ok(None) };
@@ -72,7 +72,7 @@ impl Frames {
     }
 }
 
-/// What a connection sends to the client.
+/// Encodes data from connection `number` as frames for the client.
 pub(super) fn bytes(number: u32, bytes: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(bytes.len() + HEADER_BYTES);
     for piece in bytes.chunks(PAYLOAD_BYTES) {
@@ -83,7 +83,7 @@ pub(super) fn bytes(number: u32, bytes: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// A connection sends nothing more.
+/// Encodes the frame that closes connection `number`.
 pub(super) fn end(number: u32) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_BYTES);
     header(&mut out, END, 0, number);

@@ -1,57 +1,57 @@
-//! The messages of a data channel: a header of fixed length, and a payload.
+//! The binary messages of a Session Manager data channel: a fixed-length header and a payload.
 //!
 //! ```text
 //!   0  4  length of the header, 116        80 32  SHA-256 of the payload
 //!   4 32  type, padded with spaces        112  4  type of the payload
 //!  36  4  version of the schema, 1        116  4  length of the payload
-//!  40  8  when it was made, in ms         120     payload
+//!  40  8  creation time, in ms            120     payload
 //!  48  8  sequence number
 //!  56  8  flags: 1 begin, 2 end
-//!  64 16  id, the lower half first
+//!  64 16  id, low 64 bits first
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ring::digest::{SHA256, digest};
 
-/// Of everything before the length of the payload.
+/// The size of the header, up to but excluding the payload length field.
 const HEADER_BYTES: u32 = 116;
-/// Of everything before the payload.
+/// The offset of the payload: the header plus the payload length field.
 const PREFIX_BYTES: usize = 120;
 const TYPE_BYTES: usize = 32;
 const SCHEMA_VERSION: u32 = 1;
 
-/// What a message is for.
+/// The type of a data channel message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// From the client, in sequence.
+    /// Sequenced data from the client.
     Input,
-    /// To the client, in sequence.
+    /// Sequenced data to the client.
     Output,
-    /// Either side has got one.
+    /// The acknowledgement of a message, from either side.
     Acknowledge,
-    /// To the client: it is over.
+    /// Notifies the client that the session has ended.
     Closed,
-    /// Something that means nothing here.
+    /// An unknown message type, which is ignored.
     Other,
 }
 
-/// What a payload in sequence is.
+/// The payload types of sequenced messages.
 pub(super) mod payload {
-    /// What is typed or printed.
+    /// Stream data: the session's input or output.
     pub(in super::super) const OUTPUT: u32 = 1;
     /// The size of the client's terminal.
     pub(in super::super) const SIZE: u32 = 3;
-    /// What the client is asked to do first.
+    /// The server's handshake request.
     pub(in super::super) const HANDSHAKE_REQUEST: u32 = 5;
-    /// What it did of that.
+    /// The client's response to the handshake request.
     pub(in super::super) const HANDSHAKE_RESPONSE: u32 = 6;
-    /// That was all.
+    /// The server's confirmation that the handshake is complete.
     pub(in super::super) const HANDSHAKE_COMPLETE: u32 = 7;
-    /// A number that says what is to happen.
+    /// A numeric control flag, such as the request to terminate the session.
     pub(in super::super) const FLAG: u32 = 10;
 }
 
-/// One message.
+/// A decoded data channel message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) kind: Kind,
@@ -62,7 +62,7 @@ pub(super) struct Message {
     pub(super) payload: Bytes,
 }
 
-/// Why bytes are no message.
+/// The reason why a data channel message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
     #[error("the message header must be {HEADER_BYTES} bytes")]
@@ -78,7 +78,7 @@ pub(super) enum Malformed {
 impl Kind {
     const ALL: [Self; 4] = [Self::Input, Self::Output, Self::Acknowledge, Self::Closed];
 
-    /// As it stands in a message, and in what is said of one.
+    /// Returns the type's name, as used in message headers and in JSON payloads.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Input => "input_stream_data",
@@ -93,7 +93,7 @@ impl Kind {
 // === impl Message ===
 
 impl Message {
-    /// The bytes of a message that is made now.
+    /// Encodes the message, with `now_unix_ms` as its creation time.
     pub(super) fn encode(&self, now_unix_ms: i64) -> Bytes {
         let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + self.payload.len());
         bytes.put_u32(HEADER_BYTES);
@@ -112,7 +112,7 @@ impl Message {
         bytes.freeze()
     }
 
-    /// The message that these bytes are.
+    /// Decodes a message, and verifies its length and digest.
     pub(super) fn decode(mut bytes: Bytes) -> Result<Self, Malformed> {
         if bytes.len() < PREFIX_BYTES || bytes.get_u32() != HEADER_BYTES {
             return Err(Malformed::Header);

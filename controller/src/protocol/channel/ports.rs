@@ -1,7 +1,8 @@
-//! A session of many connections to one port of a container: each is a conduit of its own, and all share the data channel.
+//! Multiplexed port forwarding: many connections to one port of a container share a data channel, and each has a
+//! separate exec stream (conduit).
 //!
-//! To the session it looks like one conduit: bytes in, bytes out. A connection that does not take what is sent to it holds up
-//! what the client sends to others, for they share one stream; it holds up nothing that comes from them.
+//! To the session, this looks like a single byte stream. A connection that does not read its input blocks the client's
+//! input to all connections, because they share one stream. It does not block their output.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +20,18 @@ use super::frames::{self, Frame, Frames};
 use crate::conduit::{Outputs, over};
 use crate::limits::{CHANNEL_CONNECTIONS, CONDUIT_CHUNKS_IN_FLIGHT};
 
-/// Opens a connection, known by its number, for what will be sent to it.
+/// Opens the connection with the given id. It takes the connection's input, and returns its output.
 pub(super) type Dial =
     Box<dyn Fn(u32, mpsc::Receiver<ConduitRequest>) -> BoxFuture<'static, Result<Outputs, Status>> + Send>;
 
-/// One connection.
+/// One forwarded connection.
 struct Connection {
     sender: mpsc::Sender<ConduitRequest>,
-    /// Cancelled when it is dropped: then nothing of it is wanted any more.
+    /// Cancelled when the connection is dropped, which ends its output stream.
     end: CancellationToken,
 }
 
-/// What comes of one: bytes, or that there are no more.
+/// A connection's id and a chunk of its output. `None` marks the end of the output.
 type Piece = (u32, Option<Bytes>);
 
 struct Ports {
@@ -38,11 +39,11 @@ struct Ports {
     frames: Frames,
     connections: BTreeMap<u32, Connection>,
     pieces: SelectAll<BoxStream<'static, Piece>>,
-    /// Sent to a connection that has not taken it.
+    /// Client data that is waiting for space in its connection's input channel.
     waiting: Option<(mpsc::Sender<ConduitRequest>, Bytes)>,
 }
 
-/// Carries what a client sends to its connections, and what comes of them to the client, until it is gone.
+/// Demultiplexes the client's frames to its connections and multiplexes their output, until the client disconnects.
 pub(super) fn carry(dial: Dial, mut requests: mpsc::Receiver<ConduitRequest>) -> Outputs {
     let joined = async_stream::stream! {
         let mut ports = Ports {
@@ -70,9 +71,9 @@ pub(super) fn carry(dial: Dial, mut requests: mpsc::Receiver<ConduitRequest>) ->
                     }
                     None => return,
                 },
-                // Cancel-safe: what waits is taken only when there is room.
+                // Cancel-safe: the pending data is removed only after the channel has space for it.
                 () = room(&mut ports.waiting) => continue,
-                // Cancel-safe: a piece that was not taken stays in its stream.
+                // Cancel-safe: an output chunk that was not returned stays in its stream.
                 Some(piece) = ports.pieces.next() => ports.tell(piece),
             };
             if !answer.is_empty() {
@@ -87,7 +88,7 @@ fn out(bytes: Bytes) -> ConduitOutput {
     ConduitOutput { bytes: bytes.into(), ..ConduitOutput::default() }
 }
 
-/// Passes on what waits as soon as that is possible. A connection that is gone needs it no more.
+/// Sends the pending data once its connection has space. If the connection has closed, the data is dropped.
 async fn room(waiting: &mut Option<(mpsc::Sender<ConduitRequest>, Bytes)>) {
     let Some((sender, bytes)) = waiting else { return std::future::pending().await };
     if let Ok(permit) = sender.reserve().await {
@@ -97,7 +98,7 @@ async fn room(waiting: &mut Option<(mpsc::Sender<ConduitRequest>, Bytes)>) {
     *waiting = None;
 }
 
-/// What comes of a connection, once it is open.
+/// Waits until a connection is open, and streams its output. The stream always finishes with an end marker.
 fn pieces(number: u32, opening: BoxFuture<'static, Result<Outputs, Status>>) -> BoxStream<'static, Piece> {
     let pieces = async_stream::stream! {
         if let Ok(mut outputs) = opening.await {
@@ -127,7 +128,7 @@ impl Ports {
         }
     }
 
-    /// Does what the frames say, up to one that has to wait; what is to be answered.
+    /// Processes buffered frames until one has to wait for its connection. Returns the bytes to send to the client.
     fn read(&mut self) -> Result<Bytes, frames::NotFrames> {
         while self.waiting.is_none() {
             match self.frames.next()? {
@@ -154,7 +155,7 @@ impl Ports {
         self.connections.insert(number, Connection { sender, end });
     }
 
-    /// What the client is told of it.
+    /// Encodes a connection's output, or its end, as frames for the client.
     fn tell(&mut self, (number, piece): Piece) -> Bytes {
         match piece {
             _ if !self.connections.contains_key(&number) => Bytes::new(),
@@ -188,7 +189,7 @@ mod tests {
         frame.into()
     }
 
-    /// Connections say their number, and then what they are told, until they are told `bye`.
+    /// Returns a dialler whose connections send their id, and then echo their input until they receive `bye`.
     fn echo() -> Dial {
         Box::new(|number, mut requests| {
             let outputs = async_stream::stream! {
@@ -259,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn one_that_takes_nothing_holds_up_nothing_that_comes_from_others() {
         let (sender, requests) = mpsc::channel(16);
-        // The first never takes anything; the second speaks on and on.
+        // Connection 3 never reads its input, and connection 5 produces output endlessly.
         let mixed: Dial = Box::new(|number, requests| {
             let outputs: Outputs = match number {
                 3 => futures::stream::pending().boxed(),

@@ -1,5 +1,5 @@
-//! What makes a data channel reliable, also over one WebSocket after another: every message in sequence is acknowledged,
-//! kept until it is, and sent again until then; what comes twice is dropped, and what comes early waits its turn.
+//! Reliable, ordered delivery on a data channel, even across reconnections. Every sequenced message is retained and
+//! resent until it is acknowledged. Duplicates are dropped, and out-of-order messages are buffered.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,16 +9,16 @@ use tokio::time::Instant;
 
 use super::message::Message;
 
-/// Messages that are under way without an acknowledgement; more wait, and with them the command.
+/// The maximum number of unacknowledged messages. When the window is full, the command's output is paused.
 pub(super) const WINDOW: usize = 128;
 
-/// Messages that came early; more are dropped, and come again.
+/// The maximum number of buffered out-of-order messages. Further ones are dropped, and the client resends them.
 const EARLY: usize = 64;
 
-/// A message that is not acknowledged for so long is sent again. The client itself waits between 0.2 and 1 s.
+/// The timeout after which an unacknowledged message is resent. The client's own timeout is between 0.2 and 1 s.
 pub(super) const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// What goes to the client.
+/// The send window: the messages to the client that have not been acknowledged yet.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     next: i64,
@@ -32,66 +32,66 @@ struct Kept {
     sent_at: Instant,
 }
 
-/// What comes from it.
+/// The receive window, which puts the client's messages in order.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     expected: i64,
     early: BTreeMap<i64, Message>,
 }
 
-/// What is to be done with a message that came.
+/// The classification of a received message by its sequence number.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// It is the next.
+    /// The message is the next in sequence.
     Next,
-    /// It was there before, or waits its turn: it is acknowledged.
+    /// The message is a duplicate, or was buffered because it is out of order. It must be acknowledged.
     Noted,
-    /// There is no room for it; it comes again.
+    /// The out-of-order buffer is full. The client will resend the message.
     Dropped,
 }
 
 // === impl Outgoing ===
 
 impl Outgoing {
-    /// Whether there is room for another.
+    /// Returns whether the send window has room for another message.
     pub(super) fn has_room(&self) -> bool {
         self.kept.len() < WINDOW
     }
 
-    /// Whether all is acknowledged.
+    /// Returns whether all sent messages have been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
         self.kept.is_empty()
     }
 
-    /// The number of the message that is kept next.
+    /// Returns the sequence number for the next message.
     pub(super) fn next(&self) -> i64 {
         self.next
     }
 
-    /// Keeps a message that has this number and is sent now.
+    /// Retains a message that is being sent with the next sequence number, until it is acknowledged.
     pub(super) fn keep(&mut self, bytes: Bytes) {
         self.kept.push_back(Kept { sequence: self.next, bytes, sent_at: Instant::now() });
         self.next += 1;
     }
 
-    /// The client has this one.
+    /// Removes a message that the client has acknowledged.
     pub(super) fn acknowledge(&mut self, sequence: i64) {
         self.kept.retain(|kept| kept.sequence != sequence);
     }
 
-    /// When the oldest is to be sent again.
+    /// Returns when the oldest unacknowledged message must be resent.
     pub(super) fn resend_at(&self) -> Option<Instant> {
         self.kept.front().map(|oldest| oldest.sent_at + RESEND_AFTER)
     }
 
-    /// The oldest, which counts as sent now.
+    /// Returns the oldest unacknowledged message for resending, and restarts its timer.
     pub(super) fn resend(&mut self) -> Option<Bytes> {
         let oldest = self.kept.front_mut()?;
         oldest.sent_at = Instant::now();
         Some(oldest.bytes.clone())
     }
 
-    /// All that is kept, for a new connection.
+    /// Returns all unacknowledged messages for resending on a new connection, and restarts their timers.
     pub(super) fn resend_all(&mut self) -> Vec<Bytes> {
         let now = Instant::now();
         for kept in &mut self.kept {
@@ -104,7 +104,8 @@ impl Outgoing {
 // === impl Incoming ===
 
 impl Incoming {
-    /// Looks at a message that came. The next one is not taken yet: see [`Self::took`].
+    /// Classifies a received message, and buffers it if it is out of order. The sequence advances only with
+    /// [`Self::took`].
     pub(super) fn arrive(&mut self, message: &Message) -> Arrival {
         if message.sequence == self.expected {
             return Arrival::Next;
@@ -119,12 +120,12 @@ impl Incoming {
         Arrival::Noted
     }
 
-    /// The one that waits and is the next, if it is there.
+    /// Returns the next message in sequence, if it is in the buffer.
     pub(super) fn waiting(&self) -> Option<Message> {
         self.early.get(&self.expected).cloned()
     }
 
-    /// The next one was taken.
+    /// Advances the sequence, after the next message has been processed.
     pub(super) fn took(&mut self) {
         self.early.remove(&self.expected);
         self.expected += 1;

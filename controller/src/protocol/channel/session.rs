@@ -1,12 +1,12 @@
-//! One session: a command in a container on one side, a client on the other, which may lose its WebSocket and come back with
-//! another.
+//! One Session Manager session. It connects a command in a container to a client, which may lose its WebSocket and
+//! reconnect.
 //!
 //! ```text
 //!   handshake request ►  ◄ response   handshake complete ►   then output ► and input ◄, both in sequence
 //! ```
 //!
-//! Nothing is acknowledged before the command's way has taken it, and no output is taken from the command while too much
-//! of it is not acknowledged: neither side can make this one grow.
+//! In-order input is acknowledged only after the exec stream has accepted it, and the command's output is not read
+//! while the send window is full. Neither side can therefore make the session's buffers grow without bound.
 
 use std::time::Duration;
 
@@ -33,48 +33,49 @@ use crate::api::edge::RequestId;
 use crate::conduit::Outputs;
 use crate::line::Line;
 
-/// What the client reads at a time.
+/// The maximum payload of one output message, which is how much the client reads at a time.
 const PAYLOAD_BYTES: usize = 4 << 10;
-/// How long a client without a connection may take to come back.
+/// How long a disconnected client may take to reconnect.
 const RESUME_WITHIN: Duration = Duration::from_secs(60);
-/// How long the client may take for what it is asked first, and for the acknowledgement of what was said last.
+/// How long the client may take to respond to the handshake, to accept a frame, or to acknowledge the final output.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often a connection on which nothing comes is tried, and for how long nothing may come.
+/// The interval between pings. A connection that receives nothing for `SILENT_FOR` is considered lost.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const SILENT_FOR: Duration = Duration::from_secs(60);
-/// A client asks for the end of its session with this flag.
+/// The flag with which a client requests the termination of its session.
 const TERMINATE: u32 = 2;
 
-/// Opens the way to the command, once the client is ready for it.
+/// A future that opens the exec stream. It is awaited once the handshake has succeeded.
 pub(super) type Open = futures::future::BoxFuture<'static, Result<Outputs, Status>>;
 
-/// A session that has a client.
+/// A session whose client has connected, ready to run.
 pub(super) struct Session {
-    /// Its place among those of this controller.
+    /// The session's registration on this controller.
     pub(super) held: Held,
-    /// What the client is asked first.
+    /// The handshake request to send to the client.
     pub(super) handshake: HandshakeRequest,
-    /// To the command; closed when the session ends.
+    /// The command's input. It is closed when the session ends.
     pub(super) inputs: mpsc::Sender<ConduitRequest>,
     pub(super) clock: Clock,
     pub(super) entropy: Entropy,
 }
 
-/// The client's side of it.
+/// The state of the session's client connection.
 struct Client {
     line: Option<Line>,
-    /// Of the connection, or its absence.
+    /// When the client connected or, if `line` is `None`, when it disconnected.
     since: Instant,
     heard_at: Instant,
     pinged_at: Instant,
 }
 
-/// How far a session is.
+/// The lifecycle stage of a session.
 enum Stage {
-    /// The client is asked, and has not answered.
+    /// Waiting for the client's response to the handshake, which was sent at this time.
     Handshake(Instant),
     Running(Outputs),
-    /// The command has ended, and this is to be said when all of it has arrived.
+    /// The session is ending, with this reason and since this time. The reason is sent once the client has acknowledged
+    /// all output.
     Ending(String, Instant),
 }
 
@@ -85,17 +86,17 @@ struct Running {
     open: Option<Open>,
     outgoing: Outgoing,
     incoming: Incoming,
-    /// Printed, and not sent yet.
+    /// Command output that has not been sent to the client yet.
     printed: Bytes,
 }
 
-/// What happened.
+/// An event that wakes the session's loop.
 enum Event {
     Frame(Option<Result<Frame, axum::Error>>),
     Return(Line),
     Output(Option<Result<ConduitOutput, Status>>),
     Terminated,
-    /// The way to the command takes more.
+    /// The command's input channel has space again.
     Room,
     Time,
 }
@@ -103,7 +104,7 @@ enum Event {
 // === impl Session ===
 
 impl Session {
-    /// Runs until the command or its client is gone for good.
+    /// Runs the session until the command ends, or the client disconnects and does not reconnect.
     pub(super) async fn run(self, line: Line, open: Open) {
         let now = Instant::now();
         let client = Client { line: Some(line), since: now, heard_at: now, pinged_at: now };
@@ -129,7 +130,7 @@ impl Client {
         self.send_frame(Frame::Binary(bytes)).await;
     }
 
-    /// A client that does not take it has lost its connection.
+    /// Sends a frame. If that fails or times out, the connection is considered lost.
     async fn send_frame(&mut self, frame: Frame) {
         let Some(line) = &mut self.line else { return };
         if !matches!(timeout(PATIENCE, line.send(frame)).await, Ok(Ok(()))) {
@@ -154,7 +155,7 @@ impl Client {
         }
     }
 
-    /// When it has to be looked after.
+    /// Returns the time of the next ping or, while disconnected, the deadline for reconnecting.
     fn due(&self) -> Instant {
         if self.line.is_some() { self.pinged_at + PING_EVERY } else { self.since + RESUME_WITHIN }
     }
@@ -163,24 +164,24 @@ impl Client {
 // === impl Running ===
 
 impl Running {
-    /// The next thing that happens; whether there is more to come.
+    /// Waits for the next event and handles it. Returns whether the session continues.
     async fn step(&mut self) -> bool {
         let due = self.due();
-        // Not taken when it was next, because the way had no room.
+        // The next message is still buffered if the command's input channel was full.
         let has_waiting = self.incoming.waiting().is_some();
         let may_print = self.outgoing.has_room() && self.printed.is_empty();
         let event = tokio::select! {
-            // Cancel-safe: a frame that is half-read stays in the line.
+            // Cancel-safe: a partly read frame stays buffered in the connection.
             frame = self.client.recv() => Event::Frame(frame),
             // Cancel-safe: a connection that was not taken stays in the channel.
             Some(line) = self.session.held.returns.recv() => Event::Return(line),
             // Cancel-safe: a message that is half-read stays in the stream's buffer.
             output = printed(&mut self.stage), if may_print => Event::Output(output),
-            // Cancel-safe: what is reserved is given back.
+            // Cancel-safe: the reserved slot is released.
             _ = self.session.inputs.reserve(), if has_waiting => Event::Room,
-            // Cancel-safe: the token stays cancelled.
+            // Cancel-safe: a cancellation token stays cancelled.
             () = self.session.held.end.cancelled(), if !matches!(self.stage, Stage::Ending(..)) => Event::Terminated,
-            // Cancel-safe: the moments are kept.
+            // Cancel-safe: the deadline is recomputed from stored times.
             () = tokio::time::sleep_until(due) => Event::Time,
         };
         match event {
@@ -205,19 +206,19 @@ impl Running {
         !self.is_over().await
     }
 
-    /// When something is to be done though nothing happens.
+    /// Returns the earliest deadline of the session's timers.
     fn due(&self) -> Instant {
         let patience = match &self.stage {
             Stage::Handshake(since) | Stage::Ending(_, since) => Some(*since + PATIENCE),
             Stage::Running(_) => None,
         };
-        // Without a connection there is nothing to do but wait for another.
+        // While the client is disconnected, only the deadline for reconnecting applies.
         let is_connected = self.client.line.is_some();
         let moments = [patience, self.outgoing.resend_at()].into_iter().flatten().filter(|_| is_connected);
         moments.fold(self.client.due(), Instant::min)
     }
 
-    /// What is due; whether the session goes on.
+    /// Handles expired timers: pings, resends and timeouts. Returns whether the session continues.
     async fn look_after(&mut self) -> bool {
         let now = Instant::now();
         if self.client.line.is_none() {
@@ -253,7 +254,7 @@ impl Running {
         };
         match Message::decode(bytes) {
             Ok(message) => self.receive(message).await,
-            // It is not acknowledged, so it comes again.
+            // A malformed message is not acknowledged, so the client resends it.
             Err(error) => {
                 debug!(session = self.session.held.id, %error, "invalid message on a data channel")
             }
@@ -269,8 +270,8 @@ impl Running {
             }
             Kind::Input => match self.incoming.arrive(&message) {
                 Arrival::Next => {
-                    // That the handshake is complete is the last word for a while: a plugin that then makes itself ready for
-                    // ports stops reading for good if anything comes meanwhile.
+                    // Acknowledge the handshake response before sending HandshakeComplete. After that message the
+                    // plugin sets up port forwarding, and stops reading permanently if anything arrives meanwhile.
                     let is_handshake = message.payload_type == payload::HANDSHAKE_RESPONSE;
                     if is_handshake {
                         self.acknowledge(&message).await;
@@ -290,7 +291,8 @@ impl Running {
         }
     }
 
-    /// Takes what came early and is next now, as far as there is room. It is acknowledged, so it does not come again.
+    /// Processes buffered messages in sequence while the command's input has space. They are already acknowledged, so
+    /// the client will not resend them.
     async fn take_waiting(&mut self) {
         while let Some(early) = self.incoming.waiting() {
             if !self.take(&early).await {
@@ -299,7 +301,7 @@ impl Running {
         }
     }
 
-    /// Does what the next message says, if the command's way has room for it.
+    /// Processes the next message in sequence. Returns false if the command's input channel is full.
     async fn take(&mut self, message: &Message) -> bool {
         let content = &message.payload;
         let is_taken = match message.payload_type {
@@ -326,14 +328,15 @@ impl Running {
         is_taken
     }
 
-    /// Whether there was room, or nobody any more who could want it.
+    /// Forwards input to the command. Returns false only if the channel is full: input for a closed channel is dropped.
     fn pass_on(&self, input: Input) -> bool {
         let message = conduit_request::Message::Input(ConduitInput { input: Some(input) });
         let sent = self.session.inputs.try_send(ConduitRequest { message: Some(message) });
         !matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
     }
 
-    /// The client is ready, or is not going to be.
+    /// Handles the client's handshake response: opens the exec stream, or ends the session if the client reports a
+    /// failure.
     async fn shake_hands(&mut self, content: &[u8]) {
         let Stage::Handshake(since) = &self.stage else { return };
         let elapsed = since.elapsed();
@@ -350,7 +353,7 @@ impl Running {
         }
     }
 
-    /// What the command printed, or that it has ended.
+    /// Buffers the command's output, or ends the session if the exec stream has ended.
     fn print(&mut self, output: Option<Result<ConduitOutput, Status>>) {
         match output {
             Some(Ok(output)) if !output.error.is_empty() => self.end(output.error),
@@ -374,7 +377,8 @@ impl Running {
         }
     }
 
-    /// Says so, once the client has got everything or takes too long.
+    /// Closes an ending session once the client has acknowledged all output, or after a timeout. Returns whether it was
+    /// closed.
     async fn is_over(&mut self) -> bool {
         let Stage::Ending(reason, since) = &self.stage else { return false };
         let has_all = self.printed.is_empty() && self.outgoing.is_empty();
@@ -397,7 +401,7 @@ impl Running {
         true
     }
 
-    /// Sends a message in sequence.
+    /// Sends a sequenced message, and retains it until it is acknowledged.
     async fn say(&mut self, payload_type: u32, content: Bytes) {
         let bytes = self.message(Kind::Output, self.outgoing.next(), (payload_type, content));
         self.outgoing.keep(bytes.clone());

@@ -1,22 +1,25 @@
-//! Lists and maps that were given empty. Protobuf cannot tell them from absent ones, but Terraform compares them.
+//! Preserves empty lists and maps of a request. Protobuf cannot distinguish them from absent ones, but Terraform does.
 //!
-//! A message with the field [`FIELD`] records them there as JSON pointers, separated by spaces. JSON never shows the field.
+//! A message that has the field [`FIELD`] records them there as space-separated JSON pointers. The field never appears
+//! in JSON.
 
 use serde_json::{Map, Value};
 
 use super::super::schema::{Index, Many, Schema, Shape};
 
-/// The number of `empty_fields`.
+/// The protobuf field number of `empty_fields`.
 pub(in crate::protocol) const FIELD: u32 = 1_099;
 
-/// The pointers to the empty values below the top level of `document`, as far as a response would omit them.
+/// Returns space-separated JSON pointers to the nested empty lists and maps of `document` that a response would
+/// otherwise omit.
 pub(super) fn find(schema: &Schema, message: Index, document: &Value) -> String {
     let mut found = Vec::new();
     collect(schema, message, document, "", &mut found);
     found.join(" ")
 }
 
-/// Puts the empty values back. A gRPC client can send any pointers, so those that name no list or map are skipped.
+/// Inserts the empty lists and maps that `pointers` name into `document`. A gRPC client can send arbitrary pointers, so
+/// a pointer that names no list or map is skipped.
 pub(super) fn restore(schema: &Schema, message: Index, document: &mut Value, pointers: &str) {
     for (parent, name) in pointers.split(' ').filter_map(|pointer| pointer.rsplit_once('/')) {
         let mut steps = parent.split('/').skip(1).filter(|step| step.parse::<usize>().is_err());

@@ -1,5 +1,5 @@
-//! From JSON to the bytes of a message. Unknown members are skipped and a null one counts as absent, as AWS does.
-//! Members that AWS has and the schema lacks are checked against `members.txt`.
+//! Transcodes JSON to protobuf bytes. As in AWS, unknown fields are skipped and a null field counts as absent. Fields
+//! that AWS has and the schema lacks are checked against `members.txt`.
 
 use std::fmt::Write as _;
 
@@ -12,18 +12,18 @@ use serde_json::Value;
 use super::super::schema::{Index, Many, Member, Schema, Shape, Spellings};
 use super::empty;
 
-/// Why a document is not the message.
+/// The reason why a request document cannot be decoded as its message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
-    /// It is no JSON object, or a member is of the wrong kind.
+    /// The document is not a JSON object, or a field has the wrong type.
     #[error("{0}")]
     Malformed(String),
-    /// A member has a value that its enum does not.
+    /// A field has a value outside its enum, or is not supported.
     #[error("{0}")]
     Constraint(String),
 }
 
-/// The bytes of the message that `document` is. An empty document is an empty message.
+/// Transcodes a JSON document to the protobuf bytes of `message`. An empty document gives an empty message.
 pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, Mistake> {
     let mut bytes = Vec::with_capacity(document.len());
     if document.is_empty() {
@@ -34,7 +34,7 @@ pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, Mistake> {
     Ok(bytes)
 }
 
-/// The same of what was read already.
+/// Transcodes an already parsed JSON value to the protobuf bytes of `message`.
 pub fn read_value(message: Index, value: &Value) -> Result<Vec<u8>, Mistake> {
     let mut bytes = Vec::new();
     Reader { schema: Schema::get(), path: String::new() }.message(message, value, &mut bytes)?;
@@ -43,7 +43,7 @@ pub fn read_value(message: Index, value: &Value) -> Result<Vec<u8>, Mistake> {
 
 struct Reader {
     schema: &'static Schema,
-    /// As AWS writes it: `containerDefinitions.1.member.name`.
+    /// The path of the current field, in the format of AWS error messages: `containerDefinitions.1.member.name`.
     path: String,
 }
 
@@ -69,7 +69,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Runs `read` one step deeper in the path.
+    /// Runs `read` with `step` appended to the current field path.
     fn at<T>(
         &mut self,
         step: &str,
@@ -196,7 +196,7 @@ impl Reader {
         Err(Mistake::Malformed(text))
     }
 
-    /// ECS's own text.
+    /// Returns the error for a value outside its enum, with the same message as ECS.
     fn no_member_of(&self, spellings: &Spellings, name: &str) -> Mistake {
         let known: Vec<&str> = spellings.names().collect();
         Mistake::Constraint(format!(
@@ -219,7 +219,7 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// A whole number, also when it is written as `2.0`.
+/// Returns the value as an integer. A whole number written as `2.0` is accepted too.
 #[expect(clippy::cast_possible_truncation, reason = "checked to be whole and within 2^53")]
 fn whole(value: &Value) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_992.0;
@@ -229,7 +229,7 @@ fn whole(value: &Value) -> Option<i64> {
     })
 }
 
-/// Epoch seconds, or RFC 3339 as some tools send it.
+/// Parses a timestamp from epoch seconds, or from the RFC 3339 string that some tools send.
 fn time(value: &Value) -> Option<prost_types::Timestamp> {
     match value {
         Value::Number(number) => seconds(number.as_f64()?),
@@ -240,7 +240,7 @@ fn time(value: &Value) -> Option<prost_types::Timestamp> {
 
 #[expect(clippy::cast_possible_truncation, reason = "checked to be within the years that a Timestamp has")]
 fn seconds(seconds: f64) -> Option<prost_types::Timestamp> {
-    // The years 1 to 9999, as google.protobuf.Timestamp has them.
+    // The range of `google.protobuf.Timestamp`: the years 1 to 9999.
     if !(-62_135_596_800.0..=253_402_300_799.0).contains(&seconds) {
         return None;
     }

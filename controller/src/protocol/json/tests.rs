@@ -1,4 +1,4 @@
-//! Rows of JSON and messages, and the property that nothing is lost on the way.
+//! Table-driven tests of the JSON transcoder, and property tests that a round trip loses nothing.
 
 use std::sync::LazyLock;
 
@@ -13,11 +13,11 @@ use super::{Mistake, Times, read, write};
 
 mod arbitrary;
 
-/// The descriptors that messages of any name are made from.
+/// The protobuf descriptors, used to build any message by name.
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("encoded at build time"));
 
-/// A message of this name with random members, encoded.
+/// Returns the protobuf bytes of the named message, filled with random fields.
 pub(crate) fn random_message(name: &str, seed: u64) -> Vec<u8> {
     arbitrary::message(&descriptor(name), seed).encode_to_vec()
 }
@@ -112,7 +112,7 @@ fn a_value_outside_its_enum_is_refused_in_words_of_ecs() {
     assert_eq!(mistake, Mistake::Constraint(expected.into()));
 }
 
-/// ECS reads the protocol of a port in any case, and nothing else.
+/// ECS reads a port's protocol case-insensitively. Other enums are case-sensitive.
 #[test]
 fn protocols_are_read_in_any_case() {
     for (protocol, expected) in [("tcp", pb::TransportProtocol::Tcp), ("UDP", pb::TransportProtocol::Udp)] {
@@ -195,7 +195,7 @@ fn no_member_of_the_schema_has_a_number_of_our_own() {
     assert!(left_out > 0, "the descriptors have none: the rule is not tested");
 }
 
-/// What random members a message has, as JSON and as bytes.
+/// Asserts that the named message, filled with random fields, survives a round trip from protobuf to JSON and back.
 fn survives(name: &str, seed: u64) {
     let descriptor = descriptor(name);
     let message = arbitrary::message(&descriptor, seed);
@@ -229,7 +229,7 @@ proptest::proptest! {
     fn nothing_that_is_sent_makes_the_reader_panic(document: Vec<u8>, place: proptest::sample::Index) {
         let names: Vec<&str> = Schema::get().names().collect();
         let name = names[place.index(names.len())];
-        // Whatever comes of it, it comes as an answer.
+        // The result does not matter, as long as the reader does not panic.
         let _ = read(Schema::get().message(name).expect("a message"), &document);
     }
 }

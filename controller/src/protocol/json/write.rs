@@ -1,6 +1,6 @@
-//! From the bytes of a message to JSON, in one pass and in the order of the members' numbers.
+//! Transcodes protobuf bytes to JSON, in one pass and in the order of field numbers.
 //!
-//! The bytes come from our own encoder, which writes the values of a list one after the other.
+//! The bytes come from our own encoder, which writes the values of a list consecutively.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,16 +12,16 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use super::super::schema::{Index, Many, Member, Schema, Shape};
 use super::empty;
 
-/// How a time is written.
+/// The format of timestamps in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Times {
-    /// As a number: seconds since 1970, with milliseconds.
+    /// As a JSON number: seconds since 1970, with milliseconds.
     EpochSeconds,
-    /// As a text, which XML wants.
+    /// As an RFC 3339 string, which the XML protocols need.
     Rfc3339,
 }
 
-/// Appends the message that `bytes` are to `out`.
+/// Transcodes the protobuf `bytes` of `message` to JSON, and appends the JSON to `out`.
 pub fn write(message: Index, bytes: &[u8], times: Times, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     Writer { schema: Schema::get(), times }.message(message, bytes, out)
 }
@@ -31,14 +31,14 @@ struct Writer {
     times: Times,
 }
 
-/// The object that is being written.
+/// The state of the JSON object that is being written.
 #[derive(Default)]
 struct Object<'a> {
-    /// Whether a member was written.
+    /// Whether any field has been written.
     begun: bool,
-    /// The list or map whose values are being written, and whether one was.
+    /// The list or map field that is being written, and whether it has a value yet.
     open: Option<(&'a Member, bool)>,
-    /// A bit for each member that was written, by its place.
+    /// A bit set of the fields that have been written, indexed by their position in the message.
     written: u64,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Object<'a> {
         out.push(b':');
     }
 
-    /// Makes room for one more value of a list or map.
+    /// Writes the prefix of the next value of a list or map: a comma, or the key and the opening bracket.
     fn next(&mut self, member: &'a Member, out: &mut Vec<u8>) {
         match &mut self.open {
             Some((open, begun)) if open.number == member.number => {
@@ -145,7 +145,8 @@ impl Writer {
         self.single(&member.shape, rest, out, |out| object.next(member, out))
     }
 
-    /// A value, after `begin` has written what comes before it. One that this build cannot name is left out.
+    /// Writes one value, after calling `begin` to write its prefix. An enum value that this build does not know is
+    /// omitted.
     fn single(
         &self,
         shape: &Shape,
@@ -201,7 +202,7 @@ impl Writer {
         Ok(())
     }
 
-    /// An entry of a map: a message with the key as its first member and the value as its second.
+    /// Writes a map entry, which protobuf encodes as a message with the key in field 1 and the value in field 2.
     fn entry(&self, shape: &Shape, mut entry: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
         let (mut key, mut value) = (&b""[..], None);
         while entry.has_remaining() {
@@ -217,7 +218,7 @@ impl Writer {
         out.push(b':');
         match value {
             Some(mut value) => self.single(shape, &mut value, out, |_| {}),
-            // What is a default is not encoded, and every map of the schema has texts.
+            // Protobuf omits default values, so a missing map value is written as the empty string.
             None => {
                 text("", out);
                 Ok(())
@@ -233,7 +234,7 @@ fn is_number(shape: &Shape) -> bool {
     )
 }
 
-/// A negative one was stretched to 64 bits.
+/// Converts a varint to an `i32`. Protobuf sign-extends negative values to 64 bits.
 #[expect(clippy::cast_possible_truncation, reason = "the upper half only repeats the sign")]
 fn int32(varint: u64) -> i32 {
     varint as i32
@@ -246,7 +247,7 @@ fn double(rest: &mut &[u8]) -> Result<f64, DecodeError> {
     Ok(rest.get_f64_le())
 }
 
-/// The bytes of a value that says its length.
+/// Consumes a length-delimited value from `rest` and returns its bytes.
 fn take<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let length = usize::try_from(decode_varint(rest)?).unwrap_or(usize::MAX);
     let Some((taken, left)) = rest.split_at_checked(length) else { return truncated() };
@@ -254,7 +255,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     Ok(taken)
 }
 
-/// The library's own error for bytes that end too early.
+/// Returns prost's own error for truncated input.
 fn truncated<T>() -> Result<T, DecodeError> {
     decode_varint(&mut &b""[..])?;
     unreachable!("nothing is no number")
@@ -264,12 +265,12 @@ fn text(text: &str, out: &mut Vec<u8>) {
     number(text, out);
 }
 
-/// Anything that has a JSON form of its own.
+/// Appends any serialisable value to `out` as JSON.
 fn number(value: impl serde::Serialize, out: &mut Vec<u8>) {
     serde_json::to_writer(out, &value).expect("memory takes everything, and keys are texts");
 }
 
-/// With milliseconds, if there are any.
+/// Writes a timestamp as epoch seconds, with milliseconds unless they are zero.
 fn epoch_seconds(time: &prost_types::Timestamp, out: &mut Vec<u8>) {
     let unix_ms = i128::from(time.seconds) * 1_000 + i128::from(time.nanos / 1_000_000);
     let sign = if unix_ms < 0 { "-" } else { "" };
@@ -292,7 +293,8 @@ fn document(value: prost_types::Value) -> serde_json::Value {
     }
 }
 
-/// A document's numbers are doubles; `2` should not come back as `2.0`.
+/// Converts a double to a JSON integer if it is whole. Protobuf stores a document's numbers as doubles, and `2` should
+/// not come back as `2.0`.
 #[expect(clippy::cast_possible_truncation, reason = "checked to be whole and within 2^53")]
 fn whole_or(double: f64) -> serde_json::Value {
     if double.fract() == 0.0 && double.abs() <= 9_007_199_254_740_992.0 {

@@ -1,5 +1,5 @@
-//! The raw body of a request. s3s collects XML and each aws-chunked chunk in memory, so this bounds what it has taken and
-//! not passed on, and how long it waits.
+//! Meters the raw body of an S3 request. s3s buffers XML bodies and each aws-chunked chunk in memory, so this module
+//! limits the bytes that s3s has read but not passed on, and how long a body may be idle.
 
 use std::io;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use crate::services::s3::limits::{BUFFERED_BYTES, IDLE_TIMEOUT};
 
 static ROOM: Semaphore = Semaphore::const_new(BUFFERED_BYTES);
 
-/// Clones are the same.
+/// A request body with memory, size and idle time limits. Clones share the body.
 #[derive(Clone)]
 pub(super) struct Metered(Arc<Mutex<Inner>>);
 
@@ -29,7 +29,7 @@ struct Inner {
     copy: Option<Vec<u8>>,
     was_read: bool,
     found_no_room: bool,
-    /// How much more may be read, if there is a limit.
+    /// The number of bytes that may still be read, or `None` if there is no limit.
     allowance: Option<usize>,
     is_too_large: bool,
 }
@@ -41,17 +41,17 @@ impl Metered {
         Self(Arc::new(Mutex::new(Inner { body, ..Inner::default() })))
     }
 
-    /// Notes that the bytes so far were passed on.
+    /// Returns the bytes read so far to the shared memory budget, once s3s has passed them on.
     pub(super) fn release(&self) {
         self.0.lock().held = None;
     }
 
-    /// Starts to copy the body, which must be one that s3s limits.
+    /// Starts to retain a copy of the body. Use it only for bodies whose size s3s limits.
     pub(super) fn record(&self) {
         self.0.lock().copy = Some(Vec::new());
     }
 
-    /// Fails the body when it exceeds this size.
+    /// Makes reads fail once the body exceeds `bytes`.
     pub(super) fn limit(&self, bytes: usize) {
         self.0.lock().allowance = Some(bytes);
     }
@@ -72,7 +72,7 @@ impl Metered {
         self.0.lock().found_no_room
     }
 
-    /// What was not read.
+    /// Takes the unread remainder of the body.
     pub(super) fn rest(&self) -> Body {
         std::mem::take(&mut self.0.lock().body)
     }

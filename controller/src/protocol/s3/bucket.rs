@@ -1,4 +1,4 @@
-//! The operations on buckets, and the settings that are the same for all of them.
+//! S3 operations on buckets, and on the settings that are the same for every bucket.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use super::{Exchange, convert, error};
 /// The region whose location constraint is empty.
 const FIRST_REGION: &str = "us-east-1";
 
-/// Defines operations that read a setting which no bucket has, and so return an empty document or an error.
+/// Defines S3 operations that read a bucket setting that Berth does not have, and so return an empty document or an
+/// error.
 macro_rules! unset {
     ($($function:ident($input:ident, $setting:literal) -> $output:ident = $result:expr;)+) => {
         $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {
@@ -144,7 +145,7 @@ pub(super) async fn put_bucket_acl(
     exchange.configure("PutBucketAcl", input.bucket, settings).await
 }
 
-/// The tags in the body of CreateBucket. s3s does not know this element and skips it.
+/// Parses the tags in the body of a CreateBucket request. s3s does not know this element and skips it.
 fn initial_tags(body: &[u8]) -> S3Result<BTreeMap<String, String>> {
     if body.is_empty() {
         return Ok(BTreeMap::new());

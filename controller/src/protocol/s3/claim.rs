@@ -1,4 +1,5 @@
-//! Which key a request says it is signed with. s3s verifies the signature, and this checks what s3s leaves out.
+//! Extracts the access key that an S3 request claims to be signed with. s3s verifies the signature, and this module
+//! adds the checks that s3s omits.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use s3s::S3Result;
 use super::error;
 use crate::services::s3::limits::PRESIGNED_LIFE;
 
-/// The parameters of a presigned URL that are not headers.
+/// The query parameters that make up a presigned URL's signature. Unlike other `x-amz-*` parameters, they do not become
+/// headers.
 const OF_SIGNATURE: [&str; 6] = [
     "x-amz-algorithm",
     "x-amz-credential",
@@ -19,11 +21,11 @@ const OF_SIGNATURE: [&str; 6] = [
     "x-amz-signedheaders",
 ];
 
-/// The unverified origin of a request.
+/// The access key and region that a request claims to be signed with, before verification.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) access_key_id: String,
-    /// Signature Version 2 has none.
+    /// The region in the credential scope. `None` with Signature Version 2.
     pub(super) region: Option<String>,
     form: Form,
 }
@@ -50,7 +52,8 @@ fn parameters(uri: &Uri) -> BTreeMap<String, String> {
 // === impl Claim ===
 
 impl Claim {
-    /// `None` unless the request is signed for S3. The forms take precedence as in s3s.
+    /// Parses the claim, or returns `None` if the request is not signed for S3. The signature forms have the same
+    /// precedence as in s3s.
     pub(super) fn of(uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         let query = parameters(uri);
         if query.contains_key("Signature") {
@@ -75,11 +78,12 @@ impl Claim {
         Some(Self { access_key_id: key.to_owned(), region: Some(region.to_owned()), form })
     }
 
-    /// Rejects what the signature would not cover, and turns the x-amz-* parameters of a presigned URL into headers.
+    /// Rejects a request with parts that its signature does not cover, and turns the `x-amz-*` parameters of a
+    /// presigned URL into headers.
     pub(super) fn prepare(&self, request: &mut Parts, now_unix_ms: i64) -> S3Result<()> {
         let content_type =
             request.headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes().to_ascii_lowercase());
-        // s3s would read such a body into memory before it checks anything.
+        // s3s would read a multipart POST body into memory before it checks anything.
         if request.method == Method::POST
             && content_type.is_some_and(|it| it.starts_with(b"multipart/form-data"))
         {
@@ -109,7 +113,8 @@ impl Claim {
     }
 }
 
-/// Whoever holds a presigned PUT could otherwise add x-amz-copy-source, and read all that the signer can.
+/// Rejects unsigned `x-amz-*` headers. The holder of a presigned PUT could otherwise add `x-amz-copy-source` and read
+/// every object that the signer can.
 fn check_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
     let names = headers.keys().map(HeaderName::as_str);
     let names = names.filter(|name| name.starts_with("x-amz-") && *name != "x-amz-content-sha256");
@@ -124,7 +129,8 @@ fn check_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
 fn lift_parameters(request: &mut Parts) -> S3Result<()> {
     for (name, value) in parameters(&request.uri) {
         let name = name.to_ascii_lowercase();
-        // The JavaScript SDK adds the checksum and hash of an empty body, because it does not know the real one.
+        // The JavaScript SDK presigns with the checksum and hash of an empty body, because it does not know the real
+        // body, so these parameters are skipped.
         let is_of_body = name.contains("checksum") || name == "x-amz-content-sha256";
         if name.starts_with("x-amz-") && !OF_SIGNATURE.contains(&name.as_str()) && !is_of_body {
             let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());

@@ -1,4 +1,4 @@
-//! Between S3's headers and XML elements, and the messages of the schema.
+//! Conversions between S3's headers and XML elements, and the protobuf messages of the schema.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ use crate::services::s3::{Incoming, Transfer};
 /// The version id of every object, as in a bucket of S3 that never had versioning.
 pub(super) const VERSION: &str = "null";
 
-/// An XML element that has a field for each algorithm, with one checksum set.
+/// Sets one checksum on an XML element that has a field for each checksum algorithm.
 macro_rules! with_checksum {
     ($checksum:expr, $element:expr) => {{
         let (checksum, mut element): (berth_proto::s3::v1::Checksum, _) =
@@ -46,7 +46,7 @@ pub(super) fn check_version(version: Option<&str>) -> S3Result<()> {
 }
 
 pub(super) fn time(time: Option<Timestamp>) -> Option<dto::Timestamp> {
-    // Whole seconds, as in HTTP headers: `aws s3 sync` compares the two.
+    // Truncate to whole seconds, as in HTTP headers, because `aws s3 sync` compares listed times with header times.
     Some((SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(time?.seconds).ok()?)).into())
 }
 
@@ -89,7 +89,8 @@ fn unique(pairs: impl Iterator<Item = (String, String)>) -> S3Result<BTreeMap<St
     Ok(tags)
 }
 
-/// A failure of the body that s3s decodes. Its error types are private.
+/// Converts an error from the s3s body decoder to an I/O error. It matches on the text, because the error types of s3s
+/// are private.
 fn broken(error: s3s::StdError) -> io::Error {
     let text = error.to_string();
     if text.ends_with("Sha256Mismatch") || text.ends_with("SignatureMismatch") {
@@ -109,7 +110,7 @@ impl Exchange {
         Some(dto::Owner { id: Some(self.account()), display_name: None })
     }
 
-    /// The headers If-Match and so on, with this prefix.
+    /// Parses the conditional headers (`If-Match` and so on) whose names start with `prefix`.
     pub(super) fn conditions(&self, prefix: &str) -> Option<pb::Conditions> {
         let header = |name: &str| self.header(&format!("{prefix}{name}"));
         let etag =
@@ -152,7 +153,7 @@ impl Exchange {
         Ok(Some(pb::CopySource { bucket_name: bucket.into(), key: key.into(), conditions }))
     }
 
-    /// The checksum in the headers. That of a trailer has no value yet.
+    /// Returns the checksum that the request headers declare. A checksum that is sent as a trailer has no value yet.
     pub(super) fn checksum(&self) -> S3Result<Option<pb::Checksum>> {
         let trailer = self.text("x-amz-trailer").to_ascii_lowercase();
         let mut given = ALGORITHMS.iter().filter_map(|algorithm| {
@@ -172,7 +173,7 @@ impl Exchange {
         }
     }
 
-    /// The body of an object or a part, and what it must match.
+    /// Returns the body stream of an object or a part, and the size and checksums that it must match.
     pub(super) fn content(
         &self,
         body: Option<dto::StreamingBlob>,

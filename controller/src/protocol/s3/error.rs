@@ -1,4 +1,4 @@
-//! Errors as S3 names them, with their HTTP statuses.
+//! S3's error codes and their HTTP statuses.
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 use crate::api::edge::RequestId;
 use crate::protocol::fault::Fault;
 
-/// An error with one of S3's codes.
+/// Creates an error from one of S3's error codes.
 pub(super) fn new(code: &str, message: impl Into<String>) -> S3Error {
     let known = S3ErrorCode::from_bytes(code.as_bytes()).unwrap_or(S3ErrorCode::InternalError);
     let status = match code {
@@ -43,7 +43,7 @@ pub(super) fn internal() -> S3Error {
     new("InternalError", "The response could not be encoded.")
 }
 
-/// An error of the API. S3's own exceptions have their names already.
+/// Converts an API error to an S3 error. S3's own exceptions already have the right names.
 pub(super) fn of_fault(fault: Fault, id: &RequestId) -> S3Error {
     if fault.status().is_server_error() {
         warn!(request_id = %id, exception = fault.name, error = fault.message, "a request got no response");
@@ -74,7 +74,8 @@ pub(super) fn response(error: S3Error) -> Response {
     }
 }
 
-/// S3 Control has S3's signing name and another error format. Terraform tries it for tags, and uses S3's own calls after this code.
+/// Returns the `MethodNotAllowed` response for the S3 Control API, which has S3's signing name but another error
+/// format. Terraform tries S3 Control for tags, and falls back to S3's own calls after this code.
 pub(super) fn control_api() -> Response {
     let body = "<ErrorResponse><Error><Code>MethodNotAllowed</Code>\
                 <Message>S3 Control is not supported.</Message></Error></ErrorResponse>";

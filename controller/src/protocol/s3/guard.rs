@@ -1,4 +1,5 @@
-//! Rejects, for all operations alike, what a verified request asks for and would not get.
+//! Checks that apply to all S3 operations once the signature is verified. They reject requests that use unsupported
+//! features.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +9,7 @@ use s3s::access::{S3Access, S3AccessContext};
 use super::{Exchange, Service, convert, error, operations};
 use crate::services::s3::limits::XML_BYTES;
 
-/// Headers by the start of their names, and what they ask for.
+/// The name prefixes of unsupported headers, each with the feature that it requests.
 const UNSUPPORTED: [(&str, &str); 9] = [
     ("x-amz-copy-source-server-side-encryption", "Encryption with a customer's key"),
     ("x-amz-grant-", "An ACL grant"),
@@ -21,21 +22,23 @@ const UNSUPPORTED: [(&str, &str); 9] = [
     ("x-amz-write-offset", "Appending to an object"),
 ];
 
-/// s3s takes a request for a subresource that it does not know as one of these, which would destroy data.
+/// Operations that take no subresource. s3s routes a request for an unknown subresource to one of them, which would
+/// destroy data.
 const WITHOUT_SUBRESOURCE: [&str; 5] =
     ["CopyObject", "CreateBucket", "DeleteBucket", "DeleteObject", "PutObject"];
 
-/// What their queries may have besides x-amz-* parameters.
+/// The query parameters that the operations in `WITHOUT_SUBRESOURCE` accept, besides `x-amz-*`.
 const PARAMETERS: [&str; 7] =
     ["awsaccesskeyid", "content-md5", "content-type", "expires", "signature", "versionid", "x-id"];
 
-/// What a URL with Signature Version 2 can do. It does not sign every subresource, so its holder could add one.
+/// The operations that a Signature Version 2 URL may call. Version 2 does not sign every subresource, so the URL's
+/// holder could add one.
 const LEGACY: [&str; 5] = ["DeleteObject", "GetObject", "HeadObject", "PutObject", "UploadPart"];
 
 #[tonic::async_trait]
 impl S3Access for Service {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
-        // The claimed key is the only one that s3s knows.
+        // s3s knows only the claimed access key, so any verified credentials belong to that key.
         context.credentials().ok_or_else(|| error::denied("The request is not signed."))?;
         self.0.is_verified.store(true, Ordering::Release);
         if self.0.region.is_none() {
@@ -51,7 +54,7 @@ impl S3Access for Service {
         if self.0.is_legacy && !LEGACY.contains(&operation) {
             return Err(error::denied(format!("{operation} requires Signature Version 4.")));
         }
-        // s3s has this limit too, but reports it as an internal error, which clients retry.
+        // s3s has the same body size limit, but reports it as an internal error, which clients retry.
         if !matches!(operation, "PutObject" | "UploadPart") {
             self.0.body.limit(XML_BYTES);
         }

@@ -20,7 +20,8 @@ impl Domain {
         Self(without_port(address).to_ascii_lowercase().into())
     }
 
-    /// Of `BUCKET.s3.DOMAIN`, `BUCKET.ADVERTISED` and `BUCKET.localhost`. Every other host name is the endpoint's own.
+    /// Extracts the bucket from `BUCKET.s3.DOMAIN`, `BUCKET.ADVERTISED` or `BUCKET.localhost`. Any other host name is
+    /// the endpoint itself, and gives `None`.
     fn bucket<'a>(&self, host: &'a str) -> Option<&'a str> {
         let host = without_port(host);
         if host == &*self.0 || host.starts_with("s3.") {

@@ -1,4 +1,4 @@
-//! The three operations that list objects.
+//! The S3 operations that list objects: ListObjects, ListObjectsV2 and ListObjectVersions.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,7 +13,7 @@ pub(super) const PAGE: i32 = 1_000;
 const STANDARD: &str = "STANDARD";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
-/// What the three requests have in common.
+/// The parameters that all three object listing requests share.
 struct Query<'a> {
     bucket: &'a str,
     prefix: Option<&'a str>,
@@ -23,15 +23,15 @@ struct Query<'a> {
     encoding: Option<&'a dto::EncodingType>,
 }
 
-/// A page, with its keys encoded as the request says.
+/// A page of a listing, with its keys in the encoding that the request selects.
 struct Page {
     objects: Vec<dto::Object>,
     prefixes: Vec<dto::CommonPrefix>,
-    /// Not encoded.
+    /// The marker for the next page. Unlike the keys, it is not URL-encoded.
     next: Option<String>,
 }
 
-/// The fields of a request that are named alike.
+/// Builds a `Query` from the fields that have the same name in all three listing requests.
 macro_rules! query {
     ($input:ident, $start_after:expr) => {
         Query {
@@ -94,7 +94,7 @@ pub(super) async fn list_objects_v2(
     })
 }
 
-/// Terraform and CDK empty a bucket with this.
+/// Serves ListObjectVersions, which Terraform and CDK use to empty a bucket.
 pub(super) async fn list_object_versions(
     exchange: &Exchange,
     input: dto::ListObjectVersionsInput,

@@ -1,4 +1,4 @@
-//! The operations on objects.
+//! S3 operations on objects.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::convert::{self, with_checksum};
 use super::{Exchange, error};
 use crate::services::s3::Transfer;
 
-/// Of one DeleteObjects. Source: S3.
+/// The maximum number of keys in one DeleteObjects request. Source: S3.
 const DELETED_AT_ONCE: usize = 1_000;
 
 pub(super) async fn put_object(
@@ -99,7 +99,8 @@ pub(super) async fn delete_object(
     exchange.change("Objects/DeleteObject", &request).await
 }
 
-/// One call deletes all. S3 reports denials and failed conditions by key, so then each key gets a call of its own.
+/// Deletes all keys with one API call. If that is denied, or if any key has a condition, each key gets its own call,
+/// because S3 reports these failures per key.
 pub(super) async fn delete_objects(
     exchange: &Exchange,
     input: dto::DeleteObjectsInput,
@@ -181,7 +182,8 @@ fn selection(
     Ok(pb::GetObjectRequest { bucket_name, key, conditions, range: range.map(convert::range), part_number })
 }
 
-/// Sets the headers that GetObject and HeadObject share, and returns what s3s encodes.
+/// Sets the response headers that GetObject and HeadObject share. Returns the metadata and the modification time, which
+/// s3s encodes.
 fn describe(
     exchange: &Exchange,
     head: pb::HeadObjectResponse,

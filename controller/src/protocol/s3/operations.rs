@@ -1,4 +1,4 @@
-//! The operations of S3 that are served, and the function that translates each.
+//! The supported S3 operations, and the function that translates each to an API call.
 
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
@@ -6,7 +6,7 @@ use super::{Service, bucket, list, object, setting, upload};
 
 macro_rules! operations {
     ($($module:ident::$method:ident($input:ident) -> $output:ident,)+) => {
-        /// Whether the operation with this name is one of them.
+        /// Returns whether the S3 operation with this name is supported.
         pub(super) fn is_served(operation: &str) -> bool {
             [$(stringify!($input)),+].iter().any(|input| input.strip_suffix("Input") == Some(operation))
         }

@@ -1,11 +1,12 @@
-//! The settings of a bucket that can be changed.
+//! S3 operations on the bucket settings that users can change.
 
 use berth_proto::s3::v1 as pb;
 use s3s::{S3Result, dto};
 
 use super::{Exchange, convert, error};
 
-/// What Terraform waits to read back. It has no effect, because there are no transitions.
+/// The minimum object size for lifecycle transitions, which Terraform waits to read back. It has no effect, because
+/// Berth has no transitions.
 const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
 
 /// Defines operations that delete a setting.

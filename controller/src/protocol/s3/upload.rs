@@ -1,4 +1,4 @@
-//! The operations of multipart uploads.
+//! S3 multipart upload operations.
 
 use berth_proto::s3::v1 as pb;
 use s3s::{S3Result, dto};
@@ -7,7 +7,7 @@ use super::convert::{self, ALGORITHMS, with_checksum};
 use super::list::PAGE;
 use super::{Exchange, error};
 
-/// The upload that a request names.
+/// Builds the reference to a multipart upload from a request's bucket, key and upload id.
 macro_rules! named {
     ($input:ident) => {
         pb::UploadRequest {
@@ -184,14 +184,14 @@ pub(super) async fn list_multipart_uploads(
     })
 }
 
-/// The first items, and whether there are more.
+/// Returns the first page of `items`, and whether more items follow.
 fn page<T>(mut items: impl Iterator<Item = T>, limit: Option<i32>) -> (Vec<T>, bool) {
     let limit = usize::try_from(limit.unwrap_or(PAGE).clamp(1, PAGE)).unwrap_or(1);
     (items.by_ref().take(limit).collect(), items.next().is_some())
 }
 
 fn listed(part: dto::CompletedPart) -> S3Result<pb::Part> {
-    // In the order of `ALGORITHMS`.
+    // The part's checksums, in the order of `ALGORITHMS`.
     let values = [
         part.checksum_crc32,
         part.checksum_crc32c,

@@ -1,4 +1,4 @@
-//! Signatures that AWS clients make, and what is refused of them.
+//! Tests of SigV4 verification: signatures as AWS clients create them, and requests that must be rejected.
 
 use http::{HeaderValue, Request};
 
@@ -6,14 +6,14 @@ use super::*;
 
 const KEY: &str = "BKADMIN";
 const SECRET: &str = "secret";
-/// 2023-11-14T22:13:20Z.
+/// The fixed current time of these tests: 2023-11-14T22:13:20Z.
 const NOW_MS: i64 = 1_700_000_000_000;
 const BODY: &[u8] = b"{}";
 const BOTOCORE: &str = "AWS4-HMAC-SHA256 Credential=BKADMIN/20231114/us-east-1/ecs/aws4_request, \
     SignedHeaders=content-type;host;x-amz-date;x-amz-target, \
     Signature=99efe71b27b3d0238acf04fca1863f70019b439e9507a2ab088ba0c306b2b7cb";
 
-/// A request as boto3 signs it at `signed_at`, in seconds.
+/// Returns a request signed as boto3 would sign it at `signed_at`, in Unix seconds.
 fn signed(signed_at: i64) -> Parts {
     let request = Request::post("/")
         .header("host", "127.0.0.1:7402")
@@ -28,7 +28,7 @@ fn signed(signed_at: i64) -> Parts {
     request
 }
 
-/// Signs what the request now is.
+/// Recomputes the `Authorization` header for the request's current contents.
 fn sign_again(request: &mut Parts, date: &str, region: &str, headers: &str) {
     let credential = format!("{ALGORITHM} Credential={KEY}/{date}/{region}/ecs/aws4_request");
     let unsigned = format!("{credential}, SignedHeaders={headers}, Signature=0");
@@ -48,7 +48,7 @@ fn message(refusal: Result<(), Refusal>) -> String {
 
 #[test]
 fn matches_the_signature_of_botocore() {
-    // Made by botocore 1.44.5 for this request, key and time.
+    // botocore 1.44.5 generated the `BOTOCORE` signature for this request, key and time.
     let request = Request::post("/")
         .header("host", "127.0.0.1:7402")
         .header("content-type", "application/x-amz-json-1.1")

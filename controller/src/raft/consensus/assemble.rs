@@ -1,4 +1,4 @@
-//! Starts openraft on a log, and the tasks around it.
+//! Starts openraft on a log store, and spawns the background tasks of consensus.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -26,7 +26,7 @@ use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, submit};
 use super::{Consensus, Inner, Setup};
 use crate::feed;
 
-/// Who a controller is when it starts.
+/// The identity, peers and disk that a controller starts Raft with.
 pub(super) struct Place {
     pub(super) id: ControllerId,
     pub(super) peers: Peers,
@@ -46,7 +46,8 @@ pub(super) async fn start_with<L: Log>(
     let stopping = CancellationToken::new();
     let bounded = Bounded::new(clock);
     let clock = bounded.clock();
-    // Raft outlasts a jump of the host's clock. Comparisons are signed by that clock, to find out whether it is right.
+    // Raft's calls are signed with the bounded clock, so that they survive a jump of the host's clock. Comparison calls
+    // are signed with the host's clock, to find out whether that clock is right.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let commits = Commits::default();
@@ -60,14 +61,14 @@ pub(super) async fn start_with<L: Log>(
     let raft = OpenRaft::new(id, Arc::new(openraft_config), network, log, state_machine).await;
     let raft = raft.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
     if overlap::suspend_elections(&raft, id).await {
-        // As long as a follower waits.
+        // Delay elections for as long as a follower would wait for a leader.
         let (raft, delay) = (raft.clone(), config.election_timeout_max.get() * 2);
         spawn_until(&stopping, &shutdown, "election-delay", async move {
             tokio::time::sleep(delay).await;
             raft.runtime_config().elect(true);
         });
     }
-    // A few heartbeats.
+    // The leader counts as having a quorum for up to three heartbeats after the last acknowledgement.
     let lead = Lead { id, metrics: raft.metrics(), commits, silence_max: config.heartbeat.get() * 3 };
     let optimism = Optimism::new(raft.clone(), config.heartbeat.get());
 
@@ -150,7 +151,7 @@ pub(super) async fn start_with<L: Log>(
     Ok(consensus)
 }
 
-/// A task that ends when consensus stops. Whoever waits for it then learns that it is gone.
+/// Spawns a task that is cancelled when consensus stops. Callers that wait on the task then see its channels close.
 pub(super) fn spawn_until<T>(
     stopping: &CancellationToken,
     shutdown: &Shutdown,

@@ -1,4 +1,4 @@
-//! What openraft wants changed on disk, and how sled gets it.
+//! The changes that openraft makes to the on-disk log, and how they are applied to sled.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,28 +7,28 @@ use super::super::vote_store::VoteStore;
 use super::super::{LogId, Vote};
 use super::stored::{self, Encoded};
 
-/// A change. It says what there is to be, so that making it twice does no harm.
+/// A change to the log or the vote. Changes are idempotent, so the journal can replay them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Change {
-    /// New entries.
+    /// Appends entries to the log.
     Append {
         entries: Vec<Encoded>,
-        /// For [`super::tail::Tail::written`].
+        /// The sequence number of this write, for [`super::tail::Tail::written`].
         #[serde(skip)]
         write: u64,
     },
-    /// Every entry from this index on goes.
+    /// Deletes all entries from index `since` on.
     Truncate { since: u64 },
-    /// Every entry up to this one may go.
+    /// Marks all entries up to and including `upto` as purged, so that they may be deleted.
     Purge { upto: LogId },
-    /// A vote.
+    /// Stores this controller's vote.
     Vote(Vote),
 }
 
 // === impl Change ===
 
 impl Change {
-    /// About what it takes on disk.
+    /// Returns the approximate size of the change on disk.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Append { entries, .. } => {
@@ -39,7 +39,7 @@ impl Change {
         }
     }
 
-    /// Makes it in sled, where it is not on the device before the next sync.
+    /// Applies the change to sled. It is not durable there until the next sync.
     pub(super) fn apply(&self, log: &sled::Tree, votes: &VoteStore) -> Result<(), DiskError> {
         match self {
             Self::Append { entries, .. } => {

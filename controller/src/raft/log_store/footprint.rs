@@ -1,29 +1,29 @@
-//! How many bytes of the log are where, roughly: a mark for every mebibyte, not a number for every entry.
+//! Estimates the size of ranges of the log, with one mark per mebibyte instead of a size for every entry.
 
 use std::collections::VecDeque;
 
-/// Where the bytes of a log are.
+/// The approximate distribution of a log's bytes over its indexes.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
-    /// Bytes ever added, at least.
+    /// The total bytes ever added, including entries that were truncated or purged since.
     total: u64,
     marks: VecDeque<Mark>,
 }
 
-/// Up to this index, so much was added.
+/// The cumulative bytes added to the log up to `index`.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     index: u64,
     total: u64,
 }
 
-/// How far marks are apart. A log of the largest allowed size has a few hundred.
+/// The distance between marks. A log of the largest allowed size has a few hundred marks.
 const STEP_BYTES: u64 = 1 << 20;
 
 // === impl Footprint ===
 
 impl Footprint {
-    /// An entry, or a part of one, was added at the end.
+    /// Records that an entry, or a part of one, was appended.
     pub(super) fn add(&mut self, index: u64, bytes: usize) {
         self.total += u64::try_from(bytes).unwrap_or(u64::MAX / 2);
         let marked = self.marks.back().map_or(0, |mark| mark.total);
@@ -32,28 +32,28 @@ impl Footprint {
         }
     }
 
-    /// Everything from `since` on went. What it had still counts, until the next purge passes it.
+    /// Records that the entries from `since` on were deleted. Their bytes still count until a purge passes them.
     pub(super) fn truncate(&mut self, since: u64) {
         while self.marks.back().is_some_and(|mark| mark.index >= since) {
             self.marks.pop_back();
         }
     }
 
-    /// Everything up to `upto` went.
+    /// Records that the entries up to `upto` were purged.
     pub(super) fn purge(&mut self, upto: u64) {
-        // The newest mark that is passed stays, as the place to count from.
+        // The newest mark within the purged range stays, as the base to count from.
         while self.marks.get(1).is_some_and(|mark| mark.index <= upto) {
             self.marks.pop_front();
         }
     }
 
-    /// About how many bytes the entries after `index` have; never too few.
+    /// Returns an upper estimate of the size in bytes of the entries after `index`.
     pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
         let passed = self.marks.iter().rev().find(|mark| Some(mark.index) <= index);
         self.total - passed.map_or(0, |mark| mark.total)
     }
 
-    /// The index after which there are no more than `bytes`; nothing when the whole log has no more.
+    /// Returns the index after which the log has at most `bytes`, or `None` if the whole log is already that small.
     pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
         let start = self.marks.front()?;
         if self.total - start.total <= bytes {

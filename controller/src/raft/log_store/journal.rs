@@ -1,11 +1,12 @@
-//! What was written last, in a file that every write appends to and syncs once.
+//! The write-ahead journal of the Raft log: a file to which each flush appends one record, with one sync.
 //!
-//! sled needs several writes and waits to bring one change to the device, and threads of its own between them. So a change
-//! is on the device when it is here; sled has it too, and is synced when this file is full. Then the file begins anew, with
-//! the next generation, whose number sled keeps: what an earlier one left in the file means nothing.
+//! sled needs several writes and waits, across its own threads, to make one change durable. So a change counts as
+//! durable once it is in the journal. sled receives the change too, and is synced when the journal is full. The journal
+//! then restarts from its beginning with the next generation number, which sled stores. Records that earlier
+//! generations left in the file are ignored.
 //!
-//! When the log is opened, sled gets what is here once more. Changes only say what there is to be, so it does no harm
-//! where sled had kept them.
+//! When the log is opened, the journal is replayed into sled. Changes are idempotent, so replaying those that sled
+//! already has is harmless.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,41 +20,41 @@ use super::super::LogId;
 use super::super::disk::sync_dir;
 use super::change::Change;
 
-/// The file, ready for the next record.
+/// The open journal file and its write position.
 pub(super) struct Journal {
     file: File,
     generation: u64,
     end: u64,
 }
 
-/// What is written at once.
+/// A journal record: the changes of one flush.
 #[derive(Serialize)]
 pub(super) struct Record<'a> {
     pub(super) changes: Vec<&'a Change>,
-    /// The newest entry that was known to be committed.
+    /// The newest entry that was known to be committed when the record was written.
     pub(super) committed: Option<LogId>,
 }
 
-/// What is read again.
+/// A journal record as it is read back: the owned form of `Record`.
 #[derive(Debug, Deserialize)]
 pub(super) struct Kept {
     pub(super) changes: Vec<Change>,
     pub(super) committed: Option<LogId>,
 }
 
-/// Below sled's directory, which leaves it alone.
+/// The name of the journal file. It is in sled's directory, where sled ignores it.
 const FILE: &str = "journal";
 
-/// It is full when it has so many bytes; the last record may go beyond.
+/// The size at which the journal is full. The last record may extend beyond it.
 const BYTES: u64 = 4 << 20;
 
-/// Length and checksum of what follows the header, then the generation.
+/// The size of a record's header: the payload length, a checksum, and the generation.
 const HEADER_BYTES: usize = 4 + 4 + 8;
 
 // === impl Journal ===
 
 impl Journal {
-    /// Opens or creates the journal in `dir`, and returns what it has of this generation.
+    /// Opens or creates the journal in `dir`, and returns its records of the given generation.
     pub(super) fn open(dir: &Path, generation: u64) -> io::Result<(Self, Vec<Kept>)> {
         let path = dir.join(FILE);
         let found = match std::fs::read(&path) {
@@ -62,13 +63,13 @@ impl Journal {
             Err(error) => return Err(error),
         };
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-        // Without it the journal still works, and a full disk is met by the first write.
+        // Preallocation is only an optimisation. If the disk is full, the first write reports it.
         let _ = fill(&file);
         sync_dir(dir)?;
         Ok((Self { file, generation, end: 0 }, found))
     }
 
-    /// Writes a record. It is on the device when this returns.
+    /// Appends a record and syncs it to disk.
     pub(super) fn write(&mut self, record: &Record<'_>) -> io::Result<()> {
         let bytes = encode(record, self.generation);
         self.file.write_all_at(&bytes, self.end)?;
@@ -85,7 +86,8 @@ impl Journal {
         self.end >= BYTES
     }
 
-    /// Begins anew, now that sled has everything, and that this is the generation.
+    /// Restarts the journal with a new generation. sled must already have synced all changes and the new generation
+    /// number.
     pub(super) fn begin(&mut self, generation: u64) -> io::Result<()> {
         if self.end > BYTES {
             self.file.set_len(BYTES)?;
@@ -95,7 +97,8 @@ impl Journal {
     }
 }
 
-/// Extends the file with zeros. A sync of a block that was written before needs no metadata; one that is only allocated does.
+/// Extends the file with zeros. Syncing a block that was written before needs no metadata update, unlike a block that
+/// is only allocated.
 fn fill(file: &File) -> io::Result<()> {
     const PAGE: usize = 4 << 10;
     (file.metadata()?.len()..BYTES).step_by(PAGE).try_for_each(|at| file.write_all_at(&[0; PAGE], at))?;
@@ -114,7 +117,7 @@ fn encode(record: &Record<'_>, generation: u64) -> Vec<u8> {
     bytes
 }
 
-/// The records of this generation, up to the first that is not whole: it was never acknowledged.
+/// Returns the records of the given generation, up to the first incomplete one, which was never acknowledged.
 fn read(bytes: &[u8], generation: u64) -> Vec<Kept> {
     let mut records = Vec::new();
     let mut rest = bytes;
@@ -138,7 +141,8 @@ fn next(bytes: &[u8], generation: u64) -> Option<(Kept, &[u8])> {
     Some((messagepack::from_slice(payload).ok()?, after))
 }
 
-/// Any bytes as a journal: there are no more records in it than it has room for. Asked by a target of `fuzz/`, and by tests.
+/// Reads arbitrary bytes as a journal, and checks that they yield no more records than could fit. A fuzz target in
+/// `fuzz/` and the unit tests call this.
 #[cfg(any(test, fuzzing))]
 pub(in super::super) fn fuzz(bytes: &[u8], generation: u64) {
     assert!(read(bytes, generation).len() <= bytes.len() / HEADER_BYTES);
@@ -162,7 +166,7 @@ mod tests {
         Change::Append { entries: vec![Encoded { index, bytes }], write: 0 }
     }
 
-    /// How far each record says that was committed: 1, 2, 3…
+    /// Returns the commit index of each record.
     fn committed(records: &[Kept]) -> Vec<u64> {
         records.iter().filter_map(|record| record.committed).map(|committed| committed.index).collect()
     }

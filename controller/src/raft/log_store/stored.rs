@@ -1,11 +1,11 @@
-//! Log entries as sled holds them.
+//! The format of log entries in sled.
 //!
-//! An entry is MessagePack with named members, cut into parts. The key of a part is the entry's index and the part's
-//! number, both big-endian, so that sled's order is the log's. The first part begins with a version and the number of
-//! parts: an entry of which some part is missing is seen as such.
+//! An entry is MessagePack with field names, split into parts. The key of a part is the entry's index and the part's
+//! number, both big-endian, so that sled's key order is the log order. The first part starts with a version and the
+//! number of parts, so a missing part is detected.
 //!
-//! Why parts: sled keeps up to 17 keys on a page, and a page of more than 128 KiB goes into a "blob" file of its own,
-//! which sled never syncs. With parts of 6 KiB no page grows that large.
+//! Entries are split because sled stores up to 17 keys on a page, and moves a page of more than 128 KiB into a separate
+//! "blob" file, which it never syncs. With parts of 6 KiB, no page grows that large.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::super::Entry;
 use super::super::disk::DiskError;
 
-/// An encoded entry.
+/// A log entry encoded as MessagePack, with its index.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Encoded {
     pub(super) index: u64,
@@ -26,19 +26,21 @@ pub(super) struct Encoded {
 /// Version of the layout of an entry.
 const VERSION: u8 = 1;
 
-/// 17 parts and their keys stay well below the 128 KiB at which sled makes a blob of a page.
+/// The maximum size of one part of an entry. 17 parts and their keys stay well below the 128 KiB at which sled moves a
+/// page into a blob file.
 const PART_BYTES: usize = 6 << 10;
 
-/// Version and number of parts.
+/// The size of the header of an entry's first part: the version and the number of parts.
 const HEADER_BYTES: usize = 3;
 
-/// How an entry goes to disk.
+/// Encodes an entry as MessagePack for storage.
 pub(super) fn encode(entry: &Entry) -> Encoded {
     let bytes = rmp_serde::to_vec_named(entry).expect("an entry always encodes into memory");
     Encoded { index: entry.log_id.index, bytes: bytes.into() }
 }
 
-/// Writes the parts of an entry. Not as a batch: each of those makes sled write to its file, and the journal has them all.
+/// Writes the parts of an entry to sled. It avoids a sled batch, because every batch makes sled write to its file, and
+/// the journal already has all the parts.
 pub(super) fn insert(log: &sled::Tree, entry: &Encoded) -> sled::Result<()> {
     let parts = entry.bytes.len().div_ceil(PART_BYTES).max(1);
     let count = u16::try_from(parts).expect("an entry is smaller than 65,535 parts: its size is bounded");
@@ -49,12 +51,12 @@ pub(super) fn insert(log: &sled::Tree, entry: &Encoded) -> sled::Result<()> {
     Ok(())
 }
 
-/// The key at which the parts of entry `index` begin.
+/// Returns the key of the first part of entry `index`.
 pub(super) fn key(index: u64) -> [u8; 10] {
     part_key(index, 0)
 }
 
-/// The index and part that a key stands for.
+/// Parses a key into the entry index and the part number.
 pub(super) fn parse_key(key: &[u8]) -> Result<(u64, u16), DiskError> {
     let key = <[u8; 10]>::try_from(key)
         .map_err(|_wrong_length| DiskError::Malformed { what: "key of a log entry" })?;
@@ -64,8 +66,8 @@ pub(super) fn parse_key(key: &[u8]) -> Result<(u64, u16), DiskError> {
     Ok((u64::from_be_bytes(index), u16::from_be_bytes(part)))
 }
 
-/// Reads the entries of `range` in order, each with its encoded size. Stops early at the first that is missing, and
-/// after the first that brings the total to `bytes_max`.
+/// Reads the entries of `range` in order, each with its encoded size. Stops at the first missing entry, or after the
+/// entry that brings the total to `bytes_max`.
 pub(super) fn read(
     tree: &sled::Tree,
     range: Range<u64>,
@@ -87,7 +89,7 @@ pub(super) fn read(
     Ok(entries)
 }
 
-/// Deletes every entry from `index` on.
+/// Deletes all log entries from `index` on.
 pub(super) fn remove_from(tree: &sled::Tree, index: u64) -> Result<(), DiskError> {
     let mut batch = sled::Batch::default();
     for key in tree.range(key(index)..).keys() {
@@ -96,7 +98,7 @@ pub(super) fn remove_from(tree: &sled::Tree, index: u64) -> Result<(), DiskError
     tree.apply_batch(batch).map_err(DiskError::write)
 }
 
-/// Deletes up to `keys_max` parts of the entries below `index`, and returns how many went.
+/// Deletes up to `keys_max` parts of the entries below `index`, and returns how many it deleted.
 pub(super) fn remove_below(tree: &sled::Tree, index: u64, keys_max: usize) -> Result<usize, DiskError> {
     let mut batch = sled::Batch::default();
     let mut removed = 0;
@@ -108,7 +110,8 @@ pub(super) fn remove_below(tree: &sled::Tree, index: u64, keys_max: usize) -> Re
     Ok(removed)
 }
 
-/// The bytes of entry `expected`, whose first part is next; nothing if it is not, or not whole.
+/// Reassembles the entry with index `expected` from the next parts in `pairs`. Returns `None` if that entry is missing
+/// or incomplete.
 fn read_parts(pairs: &mut sled::Iter, expected: u64) -> Result<Option<Vec<u8>>, DiskError> {
     let Some((key, first)) = next(pairs)? else { return Ok(None) };
     if parse_key(&key)? != (expected, 0) {
@@ -125,7 +128,7 @@ fn read_parts(pairs: &mut sled::Iter, expected: u64) -> Result<Option<Vec<u8>>, 
     Ok(Some(bytes))
 }
 
-/// How many parts the entry with this first part has.
+/// Reads an entry's number of parts from the header of its first part.
 pub(super) fn part_count(first: &[u8]) -> Result<u16, DiskError> {
     match first {
         [VERSION, high, low, ..] => Ok(u16::from_be_bytes([*high, *low])),

@@ -1,11 +1,11 @@
-//! How far the log is known to be on the device, noted where sled cannot lose it.
+//! A watermark of how far the log has been synced, stored in a file outside sled so that sled cannot lose it.
 //!
-//! sled takes a record that it cannot read for the end of what was written, and drops what follows without a word. So the
-//! writer notes after each sync how far it came. A log that ends earlier when it is opened is damaged, or an older copy. One
-//! that a lost machine tore is neither, for nothing is noted before it is on the device.
+//! sled treats an unreadable record as the end of its data, and silently drops the rest. So the writer records the end
+//! of the log after each sync. A log that ends earlier when it is opened is corrupt, or an older copy. A write torn by
+//! a machine crash does not trigger this check, because the watermark only covers durable entries.
 //!
-//! The note itself is synced a moment later, and before anything is cut off the end: one that a lost machine took back is
-//! an older one, which accuses nobody.
+//! The watermark file itself is synced shortly afterwards, and before any truncation. If a crash loses an update, the
+//! watermark is merely too low, which never causes a false report of corruption.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,37 +19,36 @@ use tokio::time::Instant;
 
 use super::super::{ControllerId, Vote};
 
-/// What has to be there when the log is opened.
+/// The last index and the vote that were synced, and that must therefore exist when the log is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reach {
-    /// The newest entry, purged or not.
+    /// The index of the newest entry, even if it was purged.
     pub(super) last: Option<u64>,
-    /// The newest vote.
     pub(super) vote: Vote,
 }
 
-/// The note.
+/// The watermark file, which records how far the log has been synced.
 pub(super) struct Synced {
     file: File,
     noted: Reach,
-    /// Since when it may be newer than what is on the device.
+    /// The time of the oldest update to the file that is not synced yet.
     unsettled: Option<Instant>,
 }
 
-/// In the data directory.
+/// The name of the watermark file in the data directory.
 pub(in super::super) const FILE: &str = "synced";
 
-/// Four numbers and the beginning of their checksum.
+/// The size of the file's four `u64` values. The first 8 bytes of their SHA-256 follow them.
 const NUMBERS: usize = 4 * 8;
 const BYTES: usize = NUMBERS + 8;
 
-/// How long the note may be newer than the device has it.
+/// How long an update to the watermark file may remain unsynced.
 pub(super) const SETTLE_AFTER: Duration = Duration::from_secs(1);
 
 // === impl Synced ===
 
 impl Synced {
-    /// Opens or creates the note in `data_dir`. One that cannot be read says nothing.
+    /// Opens or creates the watermark file in `data_dir`. A short or corrupt file counts as empty.
     pub(super) fn open(data_dir: &Path) -> io::Result<Self> {
         let path = data_dir.join(FILE);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -62,12 +61,12 @@ impl Synced {
         Ok(Self { file, noted, unsettled: None })
     }
 
-    /// What was noted last.
+    /// Returns the last recorded watermark.
     pub(super) fn noted(&self) -> Reach {
         self.noted
     }
 
-    /// Notes what is on the device now.
+    /// Records that the log is durable up to `reach`. It does not sync the watermark file.
     pub(super) fn note(&mut self, reach: Reach) -> io::Result<()> {
         if reach != self.noted {
             self.file.write_all_at(&encode(&reach), 0)?;
@@ -77,7 +76,7 @@ impl Synced {
         Ok(())
     }
 
-    /// Notes that entries after `last` are about to go. Durable when it returns.
+    /// Lowers the watermark to `last` before later entries are truncated, and syncs the file.
     pub(super) fn lower(&mut self, last: Option<u64>) -> io::Result<()> {
         if self.noted.last > last {
             self.note(Reach { last, ..self.noted })?;
@@ -86,17 +85,17 @@ impl Synced {
         Ok(())
     }
 
-    /// Whether the device may lack it for longer than it should.
+    /// Returns whether the watermark file has been unsynced for at least `SETTLE_AFTER`.
     pub(super) fn is_overdue(&self) -> bool {
         self.unsettled.is_some_and(|since| since.elapsed() >= SETTLE_AFTER)
     }
 
-    /// Whether the device may lack it.
+    /// Returns whether the watermark file has unsynced updates.
     pub(super) fn is_unsettled(&self) -> bool {
         self.unsettled.is_some()
     }
 
-    /// Brings it to the device.
+    /// Syncs the watermark file to disk.
     pub(super) fn settle(&mut self) -> io::Result<()> {
         self.unsettled = None;
         self.file.sync_data()

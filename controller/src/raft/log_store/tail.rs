@@ -1,8 +1,8 @@
-//! The newest entries of the log, in memory.
+//! An in-memory cache of the newest log entries.
 //!
-//! An entry is readable from the moment it is appended, though it reaches the disk later; and what followers and the
-//! state machine ask for is nearly always the newest. What is kept is contiguous and bounded in bytes, except that
-//! entries which are not in sled yet are never dropped.
+//! An entry must be readable as soon as it is appended, although it reaches the disk later. Followers and the state
+//! machine also nearly always read the newest entries. The cache is contiguous and limited in bytes, except that
+//! entries that are not in sled yet are never evicted.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,16 +11,16 @@ use super::super::{Entry, LogId};
 use super::footprint::Footprint;
 use crate::limits::LOG_TAIL_BYTES;
 
-/// What is known of the log without looking at the disk.
+/// The cached newest entries and the bounds of the log, available without disk access.
 #[derive(Default)]
 pub(super) struct Tail {
     kept: VecDeque<Kept>,
     bytes: usize,
-    /// The newest entry, purged or not.
+    /// The id of the newest entry, even if it was purged.
     last: Option<LogId>,
     /// The newest purged entry.
     cut: Option<LogId>,
-    /// The oldest index that can be read, once there is any.
+    /// The oldest readable index. It is meaningful only once the log has entries.
     first_index: u64,
     footprint: Footprint,
 }
@@ -28,40 +28,40 @@ pub(super) struct Tail {
 struct Kept {
     entry: Entry,
     bytes: usize,
-    /// The number of the write that brings it to sled.
+    /// The sequence number of the write that stores this entry in sled.
     write: u64,
 }
 
 // === impl Tail ===
 
 impl Tail {
-    /// The tail of a log that was just opened: nothing of it is in memory.
+    /// Creates the tail of a freshly opened log, with no cached entries.
     pub(super) fn opened(last: Option<LogId>, cut: Option<LogId>, footprint: Footprint) -> Self {
         let first_index = cut.map_or(0, |cut| cut.index + 1);
         Self { last: newest(last, cut), cut, first_index, footprint, ..Self::default() }
     }
 
-    /// The newest entry, purged or not.
+    /// Returns the id of the newest entry, even if it was purged.
     pub(super) fn last(&self) -> Option<LogId> {
         self.last
     }
 
-    /// The newest purged entry.
+    /// Returns the id of the newest purged entry.
     pub(super) fn cut(&self) -> Option<LogId> {
         self.cut
     }
 
-    /// How many bytes of the log are where.
+    /// Returns the size estimates of the log's index ranges.
     pub(super) fn footprint(&self) -> &Footprint {
         &self.footprint
     }
 
-    /// The oldest index that can be read.
+    /// Returns the oldest readable index.
     pub(super) fn first_index(&self) -> u64 {
         self.first_index
     }
 
-    /// Adds the newest entry, which write number `write` brings to sled.
+    /// Appends an entry. `write` is the sequence number of the write that stores it in sled.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize, write: u64) {
         if self.last.is_none() {
             self.first_index = entry.log_id.index;
@@ -72,7 +72,7 @@ impl Tail {
         self.kept.push_back(Kept { entry, bytes, write });
     }
 
-    /// Drops the entries from `since` on. `last` is what is the newest then.
+    /// Drops the entries from `since` on. `last` is the newest entry that remains.
     pub(super) fn truncate(&mut self, since: u64, last: Option<LogId>) {
         while self.kept.back().is_some_and(|kept| kept.entry.log_id.index >= since) {
             self.bytes -= self.kept.pop_back().map_or(0, |kept| kept.bytes);
@@ -81,7 +81,7 @@ impl Tail {
         self.footprint.truncate(since);
     }
 
-    /// Drops the entries up to `upto`.
+    /// Drops the log entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         self.cut = newest(self.cut, Some(upto));
         self.last = newest(self.last, self.cut);
@@ -92,15 +92,16 @@ impl Tail {
         }
     }
 
-    /// Write number `write` and all before it are in sled: the oldest of them make room.
+    /// Records that all writes up to `write` are in sled, and evicts their oldest entries while the cache is over its
+    /// size limit.
     pub(super) fn written(&mut self, write: u64) {
         while self.bytes > LOG_TAIL_BYTES && self.kept.front().is_some_and(|kept| kept.write <= write) {
             self.pop_front();
         }
     }
 
-    /// The entries of `range` that are kept, up to the first that brings the total to `bytes_max`; and before them,
-    /// the part of `range` that has to be read from sled.
+    /// Returns the leading part of `range` that must be read from sled, and the cached entries that follow it, up to
+    /// the entry that brings their total to `bytes_max`.
     pub(super) fn read(&self, range: &Range<u64>, bytes_max: usize) -> (Range<u64>, Vec<(Entry, usize)>) {
         let start = range.start.max(self.first_index);
         let end = range.end.min(self.last.map_or(0, |last| last.index + 1));
@@ -119,7 +120,7 @@ impl Tail {
         (below, entries)
     }
 
-    /// The kept entry of this index.
+    /// Returns the log id of the entry at `index`, if that entry is cached.
     pub(super) fn log_id(&self, index: u64) -> Option<LogId> {
         let front = self.kept.front()?.entry.log_id.index;
         let position = usize::try_from(index.checked_sub(front)?).ok()?;
@@ -131,7 +132,8 @@ impl Tail {
     }
 }
 
-/// By index: a purged entry may be newer than every entry there is, whatever their terms.
+/// Returns the log id with the higher index. Terms are ignored, because a purged entry may be ahead of every stored
+/// entry whatever their terms.
 fn newest(one: Option<LogId>, other: Option<LogId>) -> Option<LogId> {
     if other.map(|id| id.index) >= one.map(|id| id.index) { other } else { one }
 }

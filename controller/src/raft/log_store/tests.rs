@@ -1,4 +1,4 @@
-//! What the log keeps through openraft's own suite, through size, and through crashes.
+//! Tests of the log store: reopening, large entries, corruption and crashes.
 
 use std::ops::Range;
 use std::path::Path;
@@ -38,14 +38,14 @@ fn envelope(entry: &Entry) -> Bytes {
     }
 }
 
-/// Opens the log again.
+/// Opens or reopens the log in `dir`.
 fn open(dir: &Path) -> (Arc<Disk>, LogStore) {
     let disk = Arc::new(Disk::open(dir).unwrap());
     let store = LogStore::open(&disk).unwrap();
     (disk, store)
 }
 
-/// A copy of what a process would leave that was killed now.
+/// Returns a copy of the log's files as they would be if the process were killed now.
 fn left_by_a_crash(dir: &Path) -> tempfile::TempDir {
     let left = tempfile::tempdir().unwrap();
     std::fs::create_dir(left.path().join("raft")).unwrap();
@@ -59,7 +59,7 @@ fn copy<const N: usize>(files: [&str; N], from: &Path, to: &Path) {
     }
 }
 
-/// Changes a byte of the journal.
+/// Flips a bit in the journal, in the byte that `position` selects.
 fn damage(dir: &Path, position: impl Fn(&[u8]) -> usize) {
     let path = dir.join("raft/journal");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -136,7 +136,7 @@ async fn an_entry_that_was_not_written_in_full_does_not_count() {
     let last_part = log.iter().keys().last().unwrap().unwrap();
     log.remove(last_part).unwrap();
     drop(log);
-    // A lost machine tears only what was not synced, and of that there is no note.
+    // A machine crash tears only unsynced entries, which the watermark file does not cover, so remove that file.
     std::fs::remove_file(dir.path().join(SYNCED)).unwrap();
     let (disk, mut store) = open(dir.path());
     assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1)));
@@ -146,7 +146,7 @@ async fn an_entry_that_was_not_written_in_full_does_not_count() {
     assert_eq!(indexes(&store.try_get_log_entries(..).await.unwrap()), [0, 1, 2, 3]);
 }
 
-/// As sled leaves it that drops what follows a record it cannot read, and as a restored disk has it.
+/// This happens when sled drops everything after an unreadable record, or when the disk is restored from an older copy.
 #[tokio::test]
 async fn a_log_that_ends_before_it_was_synced_to_is_refused() {
     let dir = tempfile::tempdir().unwrap();
@@ -179,11 +179,12 @@ async fn what_only_the_journal_has_is_there_again_and_missed_once_it_is_damaged(
     store.blocking_append(entries(0..30, 100)).await.unwrap();
     let (whole, damaged) = (left_by_a_crash(dir.path()), left_by_a_crash(dir.path()));
     store.blocking_append(entries(30..50, 100)).await.unwrap();
-    // The note follows the acknowledgement.
+    // The watermark is written after the acknowledgement, so wait for it.
     while Synced::open(dir.path()).unwrap().noted().last < Some(49) {
         tokio::task::yield_now().await;
     }
-    // sled brings what it has to its file when it likes. Here it has not done so since.
+    // sled writes to its file at arbitrary times. Copy only the journal and the watermark, as if sled had not written
+    // since the first copy.
     for left in [&whole, &damaged] {
         copy([SYNCED, "raft/journal"], dir.path(), left.path());
     }
@@ -228,7 +229,7 @@ async fn purged_entries_are_never_seen_again() {
     store.blocking_append(entries(0..2_000, 10)).await.unwrap();
     store.purge(log_id(1_990)).await.unwrap();
     assert_eq!(indexes(&store.try_get_log_entries(..).await.unwrap()), (1_991..2_000).collect::<Vec<_>>());
-    // That they are gone need not have reached the device when the power goes.
+    // Reinsert purged entries, as if their deletion had not been synced before a power loss.
     entries(700..800, 10).for_each(|entry| stored::insert(&store.log, &stored::encode(&entry)).unwrap());
     drop((store, disk));
     let (_disk, mut store) = open(dir.path());
@@ -239,7 +240,7 @@ async fn purged_entries_are_never_seen_again() {
     assert_eq!(store.cut(), Some(log_id(1_990)));
 }
 
-/// Appending and purging go on for as long as a controller lives; the files may not.
+/// A controller appends and purges for its whole life, so the files must not grow without limit.
 #[tokio::test]
 async fn endless_appending_and_purging_stays_within_bounds() {
     const ENTRIES: u64 = 200_000;

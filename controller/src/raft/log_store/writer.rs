@@ -1,9 +1,9 @@
-//! The one owner of every write to sled, and the only place that waits for the device.
+//! The log writer: the thread that performs all log writes to sled, and the only place that waits for the disk.
 //!
-//! A thread of its own takes writes in the order in which openraft made them, puts everything that is waiting into the
-//! [journal](super::journal), which syncs once, and then into sled. Appends are acknowledged before sled has them, because
-//! they are read from the tail until then. While one sync runs the next writes gather: that is the group commit.
-//! While nobody waits it deletes purged entries, a few at a time.
+//! The thread takes writes in the order in which openraft issued them. It writes all queued changes to the
+//! [journal](super::journal), with one sync, and then to sled. Appends are acknowledged before sled has them, because
+//! they are read from the in-memory tail until then. Writes that arrive during a sync share the next one (group
+//! commit). While idle, the thread deletes purged entries in small batches.
 
 use std::io;
 use std::sync::Arc;
@@ -29,29 +29,29 @@ use super::tail::Tail;
 use crate::budget::wait_for_room;
 use crate::limits::LOG_SWEEP_KEYS;
 
-/// Where writes go. Clones write to the same log; the thread ends with the last of them.
+/// A handle to the log writer thread. Clones write to the same log, and the thread ends when the last one is dropped.
 #[derive(Clone)]
 pub(super) struct Writer {
     writes: Sender<Write>,
     committed: Committed,
 }
 
-/// The newest entry that is known to be committed. It reaches the device along with the next write.
+/// The newest entry that is known to be committed. It is persisted along with the next write.
 type Committed = Arc<Mutex<Option<LogId>>>;
 
-/// A change, and who waits for it.
+/// A queued change, and the waiter to notify when it is durable.
 struct Write {
     change: Change,
     done: Done,
 }
 
-/// Who waits for a change to be on the device.
+/// How to report that a change is durable: to a waiting caller, or through openraft's callback.
 enum Done {
     Caller(oneshot::Sender<io::Result<()>>),
     Flushed(LogFlushed<TypeConfig>),
 }
 
-/// What the thread owns.
+/// The state of the log writer thread.
 struct Thread {
     disk: Arc<Disk>,
     journal: Journal,
@@ -61,23 +61,23 @@ struct Thread {
     writes: Receiver<Write>,
     committed: Committed,
     synced: Synced,
-    /// How far everything came that was written here.
+    /// The last index and the vote that this writer has made durable.
     reach: Reach,
     /// Entries below this index are purged and may still be in sled.
     sweep_below: Option<u64>,
-    /// When the disk was last seen to have room.
+    /// When the disk was last found to have enough free space.
     had_room: Option<Instant>,
-    /// Set by the first failure. What is on the device is unknown from then on, so nothing is acknowledged any more.
+    /// The first write error. After it, the contents of the disk are unknown, so no further write is acknowledged.
     failed: Option<String>,
 }
 
-/// The check for room after one write also serves the next, if that follows within this time and has at most these bytes. They are
-/// well within the margin that the check leaves.
+/// How long, and for how many bytes, a free space check stays valid for the next write. Both are well within the margin
+/// that the check leaves.
 const ROOM_LASTS: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
 
 const STOPPED: &str = "the log writer has stopped";
 
-/// Starts the thread. It begins by deleting what an earlier run purged and had no time to delete.
+/// Starts the writer thread. It first deletes entries that an earlier run purged but did not get to delete.
 pub(super) fn start(
     (disk, journal): (Arc<Disk>, Journal),
     log: sled::Tree,
@@ -112,14 +112,14 @@ pub(super) fn start(
 // === impl Writer ===
 
 impl Writer {
-    /// Hands a change over; `flushed` is called when it is on the device.
+    /// Queues a change, and calls `flushed` when it is durable.
     pub(super) fn append(&self, change: Change, flushed: LogFlushed<TypeConfig>) {
         if let Err(unsent) = self.writes.send(Write { change, done: Done::Flushed(flushed) }) {
             unsent.0.done.answer(Some(STOPPED));
         }
     }
 
-    /// Hands a change over.
+    /// Queues a change, and returns a receiver that completes when it is durable.
     pub(super) fn start(&self, change: Change) -> Syncing {
         let (done, written) = oneshot::channel();
         if let Err(unsent) = self.writes.send(Write { change, done: Done::Caller(done) }) {
@@ -128,17 +128,17 @@ impl Writer {
         written
     }
 
-    /// Returns when the change is on the device.
+    /// Writes a change and waits until it is durable.
     pub(super) async fn write(&self, change: Change) -> io::Result<()> {
         self.start(change).await.map_err(|_dropped| io::Error::other(STOPPED))?
     }
 
-    /// What was said last to be committed.
+    /// Returns the most recently recorded commit hint.
     pub(super) fn committed(&self) -> Option<LogId> {
         *self.committed.lock()
     }
 
-    /// Says what is known to be committed. Nobody waits for that.
+    /// Records the commit hint in memory, without waiting. The next write persists it.
     pub(super) fn note(&self, committed: Option<LogId>) {
         *self.committed.lock() = committed;
     }
@@ -153,13 +153,14 @@ impl Thread {
             waiting.extend(self.writes.try_iter());
             self.commit(waiting);
         }
-        // Nothing is lost without this; but an earlier release knows only sled.
+        // Sync sled on exit. The journal already makes the data durable, but an older release reads only sled.
         if !self.journal.is_empty() {
             self.attempt(Self::begin_journal);
         }
     }
 
-    /// The next write; sweeps while there is none. Nothing when every [`Writer`] is gone.
+    /// Waits for the next write, and deletes purged entries while idle. Returns `None` once every [`Writer`] is
+    /// dropped.
     fn next(&mut self) -> Option<Write> {
         while self.sweep_below.is_some() {
             match self.writes.try_recv() {
@@ -184,7 +185,7 @@ impl Thread {
         }
     }
 
-    /// Writes all of it, syncs once, and answers in order.
+    /// Writes a batch of changes with one sync, and acknowledges them in order.
     fn commit(&mut self, writes: Vec<Write>) {
         let (changes, mut waiting): (Vec<_>, Vec<_>) =
             writes.into_iter().map(|it| (it.change, it.done)).unzip();
@@ -203,7 +204,7 @@ impl Thread {
         }
     }
 
-    /// Takes a step, unless an earlier one has failed.
+    /// Runs `step` and records its failure. Does nothing if an earlier step has failed.
     fn attempt(&mut self, step: impl FnOnce(&mut Self) -> Result<(), DiskError>) {
         if self.failed.is_none()
             && let Err(error) = step(self)
@@ -249,7 +250,7 @@ impl Thread {
         Ok(())
     }
 
-    /// Has sled bring everything to the device, so that the journal can begin anew.
+    /// Syncs sled, and then restarts the journal with the next generation.
     fn begin_journal(&mut self) -> Result<(), DiskError> {
         self.votes.put_committed(self.committed.lock().as_ref()).map_err(DiskError::write)?;
         let generation = self.votes.next_generation()?;
@@ -257,7 +258,7 @@ impl Thread {
         self.journal.begin(generation).map_err(DiskError::Write)
     }
 
-    /// Deletes some of the purged entries.
+    /// Deletes one batch of purged entries from sled.
     fn sweep(&mut self) {
         let Some(below) = self.sweep_below else { return };
         match stored::remove_below(&self.log, below, LOG_SWEEP_KEYS) {
@@ -283,7 +284,7 @@ impl Done {
     fn answer(self, failed: Option<&str>) {
         let result = failed.map_or(Ok(()), |failed| Err(io::Error::other(failed.to_owned())));
         match self {
-            // Whoever asked may have gone; the write stands.
+            // The caller may have stopped waiting, which does not affect the write.
             Self::Caller(done) => drop(done.send(result)),
             Self::Flushed(flushed) => flushed.log_io_completed(result),
         }

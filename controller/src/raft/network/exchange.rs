@@ -1,8 +1,7 @@
-//! Open calls with many messages: the other side answers each in the order in which they come.
+//! Long-lived bidirectional streams for AppendEntries messages. The peer responds to the messages of a stream in order.
 //!
-//! A call of its own costs more than a small message does. So a controller keeps a few open to every other one, and sends a
-//! message on one where nothing waits for an answer. Any other message, and any that gets no answer there, goes as a call of
-//! its own.
+//! A unary RPC costs more than a small message does. So a controller keeps a few streams open to each peer, and sends a
+//! message on an idle one. If all streams are busy, or the stream fails, the message is sent as a unary RPC.
 
 use std::sync::Arc;
 
@@ -17,16 +16,16 @@ use super::super::ControllerId;
 use super::super::peers::{PeerClient, request_for};
 use super::pending::Call;
 
-/// The open calls to one controller. Clones are the same.
+/// The pool of AppendEntries streams to one controller. Clones share the pool.
 #[derive(Clone, Default)]
 pub(super) struct Exchange(Arc<Mutex<Calls>>);
 
 #[derive(Default)]
 pub(super) struct Calls {
     free: Vec<Open>,
-    /// How many are used, or being opened.
+    /// The number of streams that are in use or being opened.
     taken: usize,
-    /// The other side runs an earlier release, which has no such calls.
+    /// Whether the peer runs an older release that does not support these streams.
     is_unknown: bool,
 }
 
@@ -35,16 +34,16 @@ struct Open {
     answers: Streaming<RaftMessage>,
 }
 
-/// The right to use one call.
+/// A permit to use one stream of the pool.
 struct Turn(Arc<Mutex<Calls>>);
 
-/// One for log entries, one for what asks whether somebody still leads.
+/// The number of streams per peer: one for log entries, and one for leadership confirmations.
 const CALLS: usize = 2;
 
 // === impl Exchange ===
 
 impl Exchange {
-    /// Sends a message to its `target`, and gives its answer.
+    /// Sends an AppendEntries message to `target`, on a stream if possible, and returns the future of its response.
     pub(super) fn ask(&self, mut client: PeerClient, target: ControllerId, payload: Vec<u8>) -> Call {
         let message = RaftMessage { payload };
         let (taken, calls) = (self.take(), Arc::clone(&self.0));
@@ -56,7 +55,7 @@ impl Exchange {
             }
             let answered = client.append_entries(request_for(target, message)).await;
             if answered.is_err() {
-                // It may run another release when it answers again.
+                // The peer may be restarting with another release, so try streams again next time.
                 calls.lock().is_unknown = false;
             }
             answered
@@ -64,7 +63,8 @@ impl Exchange {
         .boxed()
     }
 
-    /// An open call where nothing waits, or the right to open one.
+    /// Takes a permit, with an idle stream if there is one. Returns `None` if all streams are busy or the peer does not
+    /// support them.
     fn take(&self) -> Option<(Turn, Option<Open>)> {
         let mut calls = self.0.lock();
         if calls.is_unknown || calls.taken == CALLS {
@@ -78,7 +78,7 @@ impl Exchange {
 // === impl Turn ===
 
 impl Turn {
-    /// The answer, if there is one this way.
+    /// Sends a message on the stream, opening it if needed. Returns the response, or `None` if the stream fails.
     async fn ask(
         self,
         open: Option<Open>,

@@ -1,8 +1,8 @@
-//! A call with log entries that outlives openraft's patience.
+//! Lets an AppendEntries call outlive openraft's timeout.
 //!
-//! openraft gives a call with entries as long as a heartbeat and then makes it again from the start. Entries that need
-//! longer on their way, large ones over a slow line or to a slow disk, would never arrive. So a call that is not
-//! answered in time is kept; when openraft asks for the same entries again, it gets that call's answer.
+//! openraft times out a call with entries after one heartbeat interval, and then resends it from the start. Entries
+//! that take longer, such as large ones over a slow link or to a slow disk, would never arrive. So a call that times
+//! out is retained, and when openraft retries the same entries, it gets that call's response.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use tonic::{Response, Status};
 
 use super::super::{ControllerId, LogId, TypeConfig, Vote};
 
-/// A call that was not answered in time.
+/// An AppendEntries call that timed out but is still in flight.
 pub(super) struct Pending {
     entries: Entries,
     since: Instant,
     call: Call,
 }
 
-/// What a call with entries asks.
+/// The leader's vote and the range of entries in an AppendEntries request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entries {
     vote: Vote,
@@ -29,22 +29,23 @@ pub(super) struct Entries {
     last: LogId,
 }
 
-/// The call itself. It goes on without being polled: the connection has it.
+/// The future of an AppendEntries response. The call continues without being polled, because the connection drives it.
 pub(super) type Call = BoxFuture<'static, Result<Response<RaftMessage>, Status>>;
 
-/// After this a call is as good as lost, and made again.
+/// The age after which a pending call is considered lost, and is resent.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 // === impl Entries ===
 
 impl Entries {
-    /// What this request asks; nothing for a heartbeat.
+    /// Returns the vote and the entry range of a request, or `None` for a heartbeat.
     pub(super) fn of(request: &AppendEntriesRequest<TypeConfig>) -> Option<Self> {
         let last = request.entries.last()?.log_id;
         Some(Self { vote: request.vote, before: request.prev_log_id, last })
     }
 
-    /// What the answer to a call with these entries says about a request that may have more of them.
+    /// Adapts the response to these entries to the retried request `asked`. If that request has more entries, success
+    /// becomes partial success.
     pub(super) fn answer(
         &self,
         answer: AppendEntriesResponse<ControllerId>,
@@ -66,19 +67,20 @@ impl Pending {
         Self { entries, since: Instant::now(), call }
     }
 
-    /// What the call asks.
+    /// Returns the range of entries that the pending call carries.
     pub(super) fn entries(&self) -> &Entries {
         &self.entries
     }
 
-    /// Whether its answer will do for this request: the same leader sends the same entries, or those and more.
+    /// Returns whether this call's response can serve the request `asked`: the same leader sends the same entries,
+    /// possibly followed by more.
     pub(super) fn serves(&self, asked: &Entries) -> bool {
         let (vote, before, last) = (self.entries.vote, self.entries.before, self.entries.last);
         let begins_alike = vote == asked.vote && before == asked.before;
         begins_alike && last.index <= asked.last.index && self.since.elapsed() < PATIENCE
     }
 
-    /// The answer, if it comes within `limit`.
+    /// Waits up to `limit` for the response. Returns `None` on timeout.
     pub(super) async fn answer(&mut self, limit: Duration) -> Option<Result<Response<RaftMessage>, Status>> {
         tokio::time::timeout(limit, &mut self.call).await.ok()
     }

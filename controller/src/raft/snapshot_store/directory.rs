@@ -1,4 +1,4 @@
-//! The directory that snapshots are files in.
+//! The directory of snapshot files.
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
@@ -18,7 +18,7 @@ use crate::budget::wait_for_room;
 /// The files of one controller's snapshots.
 pub(crate) struct Directory {
     path: PathBuf,
-    /// Held while a snapshot takes the place of another.
+    /// The newest snapshot. The lock is held while one snapshot replaces another.
     current: Mutex<Option<Current>>,
     temporaries: AtomicU64,
 }
@@ -35,7 +35,7 @@ const TEMPORARY_EXTENSION: &str = "tmp";
 // === impl Directory ===
 
 impl Directory {
-    /// Opens or creates the directory below `data_dir`, and reads the newest good snapshot.
+    /// Opens or creates the snapshot directory below `data_dir`, and reads the newest valid snapshot.
     pub(super) fn open(
         data_dir: &Path,
     ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
@@ -74,13 +74,13 @@ impl Directory {
         Ok(file)
     }
 
-    /// A file to receive a snapshot in.
+    /// Creates a temporary file to receive a snapshot in.
     pub(super) fn receive(&self) -> Result<SnapshotIo, SnapshotError> {
         let (file, temporary) = self.create()?;
         Ok(SnapshotIo::File { file: file.into(), temporary: Some(temporary) })
     }
 
-    /// Checks and keeps a received snapshot. One that was not received into this directory is copied.
+    /// Verifies and stores a received snapshot. A file that is not one of this directory's temporary files is copied.
     pub(super) fn install(
         &self,
         mut file: File,
@@ -100,7 +100,7 @@ impl Directory {
         Ok((meta, state))
     }
 
-    /// The newest snapshot, opened for reading.
+    /// Opens the newest snapshot for reading.
     pub(super) fn current(&self) -> Result<Option<(SnapshotMeta, File)>, SnapshotError> {
         let current = self.current.lock();
         let Some(current) = &*current else { return Ok(None) };
@@ -115,8 +115,8 @@ impl Directory {
         Ok((file.map_err(SnapshotError::io("create"))?, Temporary::new(path)))
     }
 
-    /// Makes a complete file durable and puts it in the place of the current snapshot, which goes. If the current one
-    /// is newer (one was received while this one was built) it stays, and the file goes with its temporary name.
+    /// Syncs a complete snapshot file, makes it the current snapshot, and deletes the previous one. If the current
+    /// snapshot is newer, because it was received while this one was built, it stays and the temporary file is deleted.
     fn place(&self, file: &File, temporary: Temporary, meta: &SnapshotMeta) -> Result<(), SnapshotError> {
         file.sync_all().map_err(SnapshotError::io("sync"))?;
         let mut current = self.current.lock();
@@ -138,7 +138,7 @@ fn index(meta: &SnapshotMeta) -> Option<u64> {
     meta.last_log_id.map(|last| last.index)
 }
 
-/// Sorts by revision, then by term.
+/// Returns a snapshot's file name. Names sort by revision, then by term.
 fn file_name(meta: &SnapshotMeta) -> String {
     let (index, term) = meta.last_log_id.map_or((0, 0), |last| (last.index, last.leader_id.term));
     format!("{index:020}-{term:010}.{EXTENSION}")
@@ -154,7 +154,7 @@ fn remove_temporaries(dir: &Path) -> std::io::Result<()> {
     with_extension(dir, TEMPORARY_EXTENSION)?.into_iter().try_for_each(fs::remove_file)
 }
 
-/// What is left here is tried again when the next snapshot takes its place.
+/// Deletes all snapshot files except `kept`. A failed deletion is retried when the next snapshot is stored.
 fn remove_others(dir: &Path, kept: &Path) {
     let removed = with_extension(dir, EXTENSION)
         .and_then(|paths| paths.into_iter().filter(|path| path != kept).try_for_each(fs::remove_file));

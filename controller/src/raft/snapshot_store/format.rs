@@ -1,12 +1,12 @@
-//! A snapshot as bytes: on disk and on the wire alike.
+//! The binary format of a snapshot, on disk and on the wire.
 //!
-//! | Bytes | What |
+//! | Bytes | Content |
 //! |---|---|
 //! | 8 | `BERTHSNP` |
 //! | 4 | version of this layout, big-endian |
 //! | 32 | SHA-256 of everything after it |
-//! | 4 | length of the description, big-endian |
-//! | | the description: openraft's meta data, MessagePack with named members |
+//! | 4 | length of the metadata, big-endian |
+//! | | openraft's snapshot metadata, as MessagePack with field names |
 //! | | the state, to the end, in the model's own format |
 
 use berth_model::core::messagepack;
@@ -14,22 +14,21 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use super::super::SnapshotMeta;
 
-/// Why bytes are not a snapshot.
+/// The reason why bytes are not a valid snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// They do not begin like one.
+    /// The bytes do not start with the snapshot magic number.
     #[error("it has no snapshot header")]
     Foreign,
-    /// They were written by a newer build.
+    /// The snapshot was written by a newer build.
     #[error("it has layout version {found}, this build reads {VERSION}")]
     Version {
-        /// The version they have.
+        /// The layout version in the snapshot's header.
         found: u32,
     },
-    /// They are not what was written.
     #[error("it is truncated or damaged: checksum mismatch")]
     Checksum,
-    /// They are what was written, and do not say what they should.
+    /// The checksum matches, but the metadata cannot be decoded.
     #[error("its metadata cannot be read")]
     Description,
 }
@@ -39,7 +38,7 @@ const VERSION: u32 = 1;
 const CHECKSUM_AT: usize = MAGIC.len() + size_of::<u32>();
 const BODY_AT: usize = CHECKSUM_AT + SHA256_OUTPUT_LEN;
 
-/// What comes before the bytes of the state. The state itself is not copied: it may be large.
+/// Builds the header that precedes the encoded state. The state is only hashed and not copied, because it may be large.
 pub(super) fn header(meta: &SnapshotMeta, state: &[u8]) -> Vec<u8> {
     let description = rmp_serde::to_vec_named(meta).expect("ids and addresses always encode");
     let length = u32::try_from(description.len()).expect("a description names a handful of controllers");
@@ -56,7 +55,7 @@ pub(super) fn header(meta: &SnapshotMeta, state: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What a snapshot says of itself, and the bytes of the state in it. Everything is checked first.
+/// Verifies a snapshot's header and checksum, and returns its metadata and the encoded state.
 pub(super) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), FormatError> {
     let rest = bytes.strip_prefix(&MAGIC).ok_or(FormatError::Foreign)?;
     let (version, rest) = rest.split_first_chunk().ok_or(FormatError::Checksum)?;

@@ -1,4 +1,4 @@
-//! A snapshot as something to read from and write to, which is how openraft moves it between controllers.
+//! Async read, write and seek for snapshots, which openraft uses to transfer them between controllers.
 
 use std::io::{self, Cursor, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -8,20 +8,18 @@ use std::task::{Context, Poll};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
-/// A snapshot that is read, or one that is being received.
+/// A snapshot that is being read or received.
 #[derive(Debug)]
 pub(crate) enum SnapshotIo {
-    /// In a file.
     File {
         file: File,
-        /// Set while it is being received.
+        /// The guard that deletes the file, set while the snapshot is being received.
         temporary: Option<Temporary>,
     },
-    /// In memory.
     Memory(Cursor<Vec<u8>>),
 }
 
-/// A file that goes away with its owner, unless it is kept.
+/// A temporary file that is deleted on drop, unless `keep` is called.
 #[derive(Debug)]
 pub(crate) struct Temporary(Option<PathBuf>);
 
@@ -36,7 +34,7 @@ impl Temporary {
         self.0.as_deref()
     }
 
-    /// The file has a name of its own now.
+    /// Cancels the deletion, after the file has been renamed to its final name.
     pub(super) fn keep(mut self) {
         self.0 = None;
     }
@@ -45,7 +43,7 @@ impl Temporary {
 impl Drop for Temporary {
     fn drop(&mut self) {
         if let Some(path) = self.0.take() {
-            // What cannot be removed now is removed at the next start.
+            // If the removal fails, the file is removed at the next start.
             drop(std::fs::remove_file(path));
         }
     }

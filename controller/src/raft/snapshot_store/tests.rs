@@ -1,4 +1,4 @@
-//! What becomes of snapshots that are whole, torn, old, or on their way.
+//! Tests of the snapshot store with complete, torn, outdated and partially received snapshots.
 
 use std::fs;
 use std::path::PathBuf;

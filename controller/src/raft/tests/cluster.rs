@@ -1,4 +1,4 @@
-//! Three controllers: writes, reads, a lost leader, restarts.
+//! Tests of a Raft cluster: writes, reads, the loss of the leader, and restarts.
 
 use berth_model::command::Outcome;
 use berth_process::telemetry::test::capture;
@@ -60,7 +60,7 @@ async fn what_is_decided_in_one_term_is_written_in_no_other() {
 async fn a_follower_writes_without_asking_only_if_its_view_is_current() {
     let controllers = Cluster::new(18).of(3).await;
     let (follower, proposer) = (&controllers[1], controllers[1].consensus.proposer());
-    // The leader writes entries of its own after its election.
+    // Retry, because the leader appends entries after its election, which can make the follower's view stale.
     let condition = within("a write on the local view", async {
         loop {
             if let Some((_view, condition)) = follower.consensus.local_basis().await
@@ -145,7 +145,7 @@ async fn a_controller_that_is_away_is_told_of_once() {
     }
     let again = cluster.restart(away).await;
     again.comes_to_have("99").await;
-    // Whoever sent it hears only then that it was taken.
+    // The leader logs the recovery only when it gets the follower's acknowledgement, which may be later.
     let told = async {
         while !captured.contains(BACK) {
             controllers[0].put("once more").await.unwrap();
@@ -207,11 +207,11 @@ async fn large_commands_arrive_whole() {
     let controllers = Cluster::new(8).of(2).await;
     let proposer = controllers[1].consensus.proposer();
     let names = ["a", "b", "c", "d"];
-    // A number takes one or two bytes of MessagePack.
+    // Each byte of the secret takes one or two bytes in MessagePack.
     let write = async |name| {
         let mut written = proposer.propose(put(name, 1_400_000)).await;
         for _ in 0..TRIES {
-            // A busy machine may be late with a heartbeat; the same again is the same key.
+            // A busy machine may send a heartbeat late. Retrying is safe, because it writes the same key.
             if !matches!(written, Err(ProposeError::Unknown | ProposeError::NoLeader)) {
                 break;
             }

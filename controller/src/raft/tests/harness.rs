@@ -1,4 +1,4 @@
-//! Controllers over real connections, in one process.
+//! A test harness that runs several controllers in one process, over real connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -26,22 +26,22 @@ use super::super::sessions::{LogStream, Sessions};
 use super::super::{Config, Consensus, ControllerId, MemoryDisk, Origin, Storage};
 use crate::proposer::ProposeError;
 
-/// How long anything in these tests may take. They wait for conditions; this only ends what would never come.
+/// The timeout of every wait in these tests. The tests wait for conditions, so it only ends a test that hangs.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What the controllers of one test share.
+/// The settings that all controllers of one test share.
 pub(crate) struct Cluster {
     pub(super) config: Config,
     pub(super) key: AccessKey,
     pub(super) connector: Connector,
-    /// What its controllers are told of others.
+    /// The seed addresses that new controllers are started with.
     pub(super) seeds: Vec<String>,
-    /// Whether its controllers know no open calls for many messages, as in the first release.
+    /// Whether the controllers lack the streaming `ExchangeAppends` RPC, as in the first release.
     pub(super) is_early: bool,
     entropy: Entropy,
 }
 
-/// One controller: consensus and the service that makes it reachable.
+/// A controller under test: its Raft node and the peer service that makes it reachable.
 pub(crate) struct Controller {
     pub(crate) consensus: Consensus,
     pub(super) address: SocketAddr,
@@ -78,7 +78,8 @@ fn own_address() -> SocketAddr {
     (Ipv4Addr::from_bits(NEXT.fetch_add(1, Ordering::Relaxed)), 0).into()
 }
 
-/// A process that another test is spawning holds a copy of the previous listener until it calls `exec`.
+/// Binds `address`, retrying while it is in use: a process that another test is spawning holds a copy of the previous
+/// listener until it calls `exec`.
 async fn bind(address: SocketAddr) -> net::TcpListen {
     loop {
         match net::bind(address) {
@@ -109,17 +110,17 @@ impl Cluster {
         self.start_on(Arc::new(tempfile::tempdir().unwrap()), own_address()).await
     }
 
-    /// The same, at a certain address.
+    /// Starts a controller on an empty disk, listening on `address`.
     pub(super) async fn start_at(&self, address: SocketAddr) -> Controller {
         self.start_on(Arc::new(tempfile::tempdir().unwrap()), address).await
     }
 
-    /// Starts a controller on what is in `dir`.
+    /// Starts a controller with `dir` as its data directory.
     async fn start_on(&self, dir: Arc<TempDir>, address: SocketAddr) -> Controller {
         let listen = within("bind", bind(address)).await;
         let address = listen.local_addr().unwrap();
         let shutdown = Shutdown::new();
-        // Boxed: it holds states, and every future here would be as large.
+        // Boxed, because this future holds whole states and would make every calling future as large.
         let starting = Box::pin(Consensus::start(self.setup(&dir, address, &shutdown)));
         let consensus = within("start", starting).await.unwrap();
         let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
@@ -150,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// A controller without a cluster, a disk or a socket, for tests with a paused clock.
+    /// Starts a controller without a cluster, a disk or a socket, for tests with a paused clock.
     pub(crate) async fn in_memory(&self, shutdown: &Shutdown) -> Consensus {
         let setup = Setup {
             storage: Storage::Memory(MemoryDisk::default()),
@@ -160,7 +161,7 @@ impl Cluster {
         Box::pin(Consensus::start(setup)).await.unwrap()
     }
 
-    /// Starts a controller with a cluster of its own.
+    /// Starts a controller that bootstraps a new Raft cluster, and waits until it is the leader.
     pub(super) async fn bootstrap(&self) -> Controller {
         let first = self.start().await;
         first.consensus.bootstrap().await.unwrap();
@@ -168,7 +169,7 @@ impl Cluster {
         first
     }
 
-    /// Starts controllers until there are `count`; the first leads.
+    /// Starts a Raft cluster of `count` controllers. The first is the leader.
     pub(crate) async fn of(&self, count: usize) -> Vec<Controller> {
         let mut controllers = vec![self.bootstrap().await];
         while controllers.len() < count {
@@ -177,7 +178,7 @@ impl Cluster {
         controllers
     }
 
-    /// Starts one more, which asks `seed` to be taken in.
+    /// Starts another controller, which joins the Raft cluster through `seed`.
     pub(super) async fn join(&self, seed: &Controller) -> Controller {
         let one = self.start().await;
         within("join", one.consensus.join(&[seed.address.to_string()])).await;
@@ -198,7 +199,7 @@ impl Cluster {
 // === impl Controller ===
 
 impl Controller {
-    /// Stops it: first what others notice, then its connections.
+    /// Stops Raft and then closes the controller's connections. Returns its data directory and address, for a restart.
     pub(super) async fn stop(self) -> (Arc<TempDir>, SocketAddr) {
         self.consensus.stop().await;
         self.shutdown.drain(PATIENCE).await.unwrap();
@@ -210,13 +211,13 @@ impl Controller {
         self.consensus.id()
     }
 
-    /// Waits until it leads.
+    /// Waits until this controller is the leader.
     pub(super) async fn leads(&self) {
         let mut leadership = self.consensus.leadership();
         within("lead", leadership.wait_for(|leadership| leadership.is_leader)).await.unwrap();
     }
 
-    /// Waits until it knows a leader other than `former`.
+    /// Waits until this controller sees a leader other than `former`, and returns that leader's id.
     pub(super) async fn follows_another_than(&self, former: ControllerId) -> ControllerId {
         let mut leadership = self.consensus.leadership();
         let other = leadership
@@ -224,7 +225,7 @@ impl Controller {
         within("another leader", other).await.unwrap().leader.as_ref().unwrap().id
     }
 
-    /// Waits until `observer` knows its address.
+    /// Waits until the membership on `observer` has this controller's current address.
     pub(super) async fn is_found_by(&self, observer: &Controller) {
         let mut metrics = observer.consensus.raft().metrics();
         let known = metrics.wait_for(|metrics| {
@@ -238,19 +239,19 @@ impl Controller {
         self.consensus.proposer().propose(put(name, 10)).await
     }
 
-    /// Whether its state, as it is, has the key of this name.
+    /// Returns whether this controller's local state has the access key `name`.
     pub(super) fn has(&self, name: &str) -> bool {
         self.consensus.view().access_key(name).is_some()
     }
 
-    /// Waits until its state has the key of this name.
+    /// Waits until this controller's local state has the access key `name`.
     pub(super) async fn comes_to_have(&self, name: &str) {
         let mut views = self.consensus.feed().views();
         within("have", views.wait_for(|view| view.access_key(name).is_some())).await.unwrap();
     }
 }
 
-/// A command that leaves a trace of this name and size.
+/// Returns a command that stores an access key `name` with a secret of `bytes` bytes.
 pub(super) fn put(name: &str, bytes: usize) -> Command {
     Command::PutAccessKey(StoredKey {
         id: name.to_owned(),
@@ -265,7 +266,7 @@ pub(super) fn put(name: &str, bytes: usize) -> Command {
     })
 }
 
-/// A configuration that does not take a busy machine for a lost leader.
+/// Returns a configuration with long election timeouts, so that a busy machine is not mistaken for a lost leader.
 fn calm() -> Config {
     Config {
         election_timeout_min: NonZeroDuration::from_millis(1_000),
@@ -274,12 +275,12 @@ fn calm() -> Config {
     }
 }
 
-/// A configuration that makes snapshots early.
+/// Changes `config` to take a snapshot and purge the log after few entries.
 pub(super) fn with_small_log(config: Config) -> Config {
     Config { snapshot_every_entries: 100, keep_entries: 10, ..config }
 }
 
-/// A configuration that gives up early.
+/// Changes `config` to use short timeouts for proposals and reads.
 pub(super) fn impatient(config: Config) -> Config {
     let soon = NonZeroDuration::from_millis(700);
     Config { propose_timeout: soon, read_timeout: soon, ..config }

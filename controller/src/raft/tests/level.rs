@@ -1,4 +1,4 @@
-//! Nothing is proposed that a controller may not understand.
+//! Tests that a command is not proposed if some controller may be too old to understand it.
 
 use berth_model::command::Command;
 use berth_model::level::KNOWN;

@@ -1,4 +1,4 @@
-//! Who takes part: joining with a snapshot, moving, leaving.
+//! Tests of Raft membership: joining with a snapshot, changing address, and removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +77,7 @@ async fn a_change_that_was_interrupted_in_the_middle_is_finished() {
     let change = ChangeMembers::RemoveVoters(BTreeSet::from([controllers[2].id()]));
     tokio::select! {
         biased;
-        // Whoever asked for it is gone before the second step.
+        // Drop the caller's future before the second step of the membership change.
         begun = metrics.wait_for(|metrics| majorities(metrics) == 2) => drop(begun),
         done = raft.change_membership(change, true) => panic!("it was not seen half done: {done:?}"),
     }
@@ -110,7 +110,7 @@ async fn nobody_is_removed_when_the_rest_could_not_go_on() {
     silent.stop().await;
     let leader = &controllers[0].consensus;
     let mut leadership = leader.leadership();
-    // Its silence shows after a moment.
+    // Wait until the leader reports the stopped controller as unreachable.
     within("silence", async {
         while by_id(leader)[&silent_id].reachable {
             drop(tokio::time::timeout(std::time::Duration::from_millis(50), leadership.changed()).await);
@@ -156,7 +156,7 @@ async fn controllers_that_all_moved_find_each_other() {
         stopped.push(controller.stop().await);
     }
     let mut moved = vec![cluster.restart_elsewhere(stopped.remove(0)).await];
-    // As in the flags of those that joined: the first one, where it is now.
+    // As in a real installation, the controllers that joined have the first controller's current address as their seed.
     cluster.seeds = vec![moved[0].address.to_string()];
     for stopped in stopped {
         moved.push(cluster.restart_elsewhere(stopped).await);

@@ -1,4 +1,4 @@
-//! Who may call what here.
+//! Tests of the peer service: authentication and request validation.
 
 use std::time::Duration;
 

@@ -1,10 +1,11 @@
-//! Three controllers over a simulated network: partitions, crashes and restarts from a seed, and what must hold all the
-//! same.
+//! Runs three controllers over a simulated network with seeded partitions, crashes and restarts, and checks invariants.
 //!
-//! The controllers are the real ones, with a log in memory that loses its unsynced entries in a crash. Each is its own client: it
-//! writes, it reads, and the [`ledger`] compares. Then the faults stop, and everything has to be there and go on.
+//! The controllers are the real ones, with an in-memory log that loses its unsynced entries in a crash. Each controller
+//! is also a client that writes and reads, and the [`ledger`] checks the results. After the faults stop, every
+//! acknowledged write must exist and new writes must succeed.
 //!
-//! `BERTH_SEEDS=50` runs more seeds than the default, `BERTH_SEEDS=17..18` one of them; a failing seed says how.
+//! `BERTH_SEEDS=50` runs more seeds than the default, and `BERTH_SEEDS=17..18` runs one. A failing seed prints the
+//! command that reproduces it.
 
 mod controller;
 mod ledger;
@@ -30,29 +31,29 @@ use super::MemoryDisk;
 const CONTROLLERS: usize = 3;
 const DEFAULT_SEEDS: u64 = 3;
 
-/// How far the simulation goes at once.
+/// The simulated time that passes in one step.
 const TICK: Duration = Duration::from_millis(2);
-/// Until three controllers vote, without faults.
+/// The fault-free time at the start, in which all three controllers become voters.
 const BIRTH: Duration = Duration::from_secs(10);
-/// How long things go wrong.
+/// How long faults are injected.
 const SUFFERING: Duration = Duration::from_secs(30);
-/// How long it may take until all is well again: a proposal that waits for a leader gives up after ten seconds.
+/// The time allowed for recovery after the faults. A proposal that waits for a leader times out after ten seconds.
 const RECOVERY: Duration = Duration::from_secs(15);
-/// Between two faults.
+/// The interval between two faults.
 const FAULT_EVERY: Duration = Duration::from_millis(700);
 
-/// A planted bug, to see whether it is found.
+/// A bug that is injected on purpose, to check that the simulation detects it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// Clients read whatever state there is.
+    /// Clients read the local state, which may be stale.
     StaleReads,
-    /// Clients validate a write on whatever state there is, and name only the term.
+    /// Clients validate a write on the local state, which may be stale, and make it conditional only on the term.
     StaleWrites,
     /// A leader commits without waiting for its own disk.
     EarlyCommits,
 }
 
-/// A cluster and its faults.
+/// A simulated Raft cluster and the state of its injected faults.
 struct World {
     sim: turmoil::Sim<'static>,
     dice: Entropy,
@@ -75,7 +76,8 @@ fn name(controller: usize) -> String {
     format!("controller-{controller}")
 }
 
-/// Some syncs take longer than a round trip, so followers may have an entry that its leader has not.
+/// Returns a disk on which some syncs take longer than a round trip, so a follower may sync an entry before the leader
+/// does.
 fn disk(dice: Entropy, bug: Option<Bug>) -> MemoryDisk {
     let disk = MemoryDisk::slow(move || {
         let most_ms = if dice.below(8) == 0 { 80 } else { 4 };
@@ -117,7 +119,7 @@ impl World {
         Self { sim, dice, ledger, disks, crashed: [false; CONTROLLERS], now }
     }
 
-    /// Lets time pass; nothing that must hold may stop holding.
+    /// Advances the simulation by `time`, and checks the invariants after every step.
     fn pass(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
@@ -128,7 +130,8 @@ impl World {
         }
     }
 
-    /// No controller shows a revision before a quorum has synced it. At first there are fewer voters.
+    /// Asserts that no controller exposes a revision before a quorum has synced it. During startup there are fewer
+    /// voters.
     fn check_durability(&self) {
         let shown = self.ledger.newest_shown();
         let copies = self.disks.iter().filter(|disk| disk.synced() >= shown).count();
@@ -220,7 +223,7 @@ fn run(seed: u64) {
     world.ledger.check_everything_arrived(CONTROLLERS);
 }
 
-/// Runs a seed that no other thread has taken, until there is none.
+/// Takes seeds from the shared range and runs them until it is empty.
 fn run_seeds(left: &Mutex<Range<u64>>) {
     while let Some(seed) = { left.lock().next() } {
         let outcome = catch_unwind(AssertUnwindSafe(|| run(seed)));
@@ -239,7 +242,7 @@ fn what_was_acknowledged_survives_partitions_and_crashes() {
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(|| run_seeds(&left)))));
 }
 
-/// The violation that a planted bug leads to.
+/// Runs the simulation with an injected bug, and returns the message of the resulting violation.
 fn violation(bug: Bug) -> String {
     let found = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(1, Some(bug));

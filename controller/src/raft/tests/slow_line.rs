@@ -1,4 +1,4 @@
-//! A connection that carries a bounded number of bytes a second, from one side.
+//! A TCP connection whose bandwidth is limited in the sending direction.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Interval;
 
-/// Writes a little at each tick.
+/// A TCP stream that writes at most `bytes_at_once` bytes per timer tick.
 struct SlowLine {
     stream: TcpStream,
     pace: Interval,
@@ -21,7 +21,7 @@ struct SlowLine {
 
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Connects over lines that carry so much.
+/// Returns a connector whose connections send at most `bytes_per_second`.
 pub(super) fn connector(bytes_per_second: usize) -> Connector {
     let bytes_at_once = bytes_per_second / 200;
     Connector::custom(Arc::new(move |address| {

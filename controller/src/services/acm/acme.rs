@@ -1,7 +1,8 @@
-//! Certificates from an ACME server: ordered, proven and renewed by the leader. Source: RFC 8555.
+//! Orders, validates and renews certificates with an ACME server. Runs on the leader. Source: RFC 8555.
 //!
-//! The server asks the hosts of a certificate for a proof, over HTTP. It is in the state and in the table of all proxies, so whichever is asked
-//! knows it; the server is called once they say so. A new leader begins an order anew, but not before the server's last `Retry-After`.
+//! The server validates each domain with an HTTP-01 challenge. The challenge response is in the state and in the
+//! routing table of every proxy, so any proxy can serve it. The server is told to validate once the proxies report that
+//! they have it. A new leader restarts an order, but not before the server's last `Retry-After`.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -37,20 +38,21 @@ mod schedule;
 
 pub use account::{BindingError, read_binding};
 
-/// How long proxies may take to know a proof. Without any the server finds nobody, and says so.
+/// How long to wait for proxies to receive a challenge response. If there are no proxies, validation fails with the
+/// ACME server's error.
 const SPREAD: Duration = Duration::from_secs(10);
 const SPREAD_LOOK: Duration = Duration::from_millis(50);
 
-/// How long a server may take to look at a proof, and to issue.
+/// How long the ACME server may take to validate a challenge, and to issue a certificate.
 const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90));
 
-/// How often a change is decided again when somebody else changes the same certificate.
+/// How often a certificate update is retried after a conflict with a concurrent update.
 const RACES: usize = 5;
 
 /// The id of a certificate, and its region.
 type At = job::At<String>;
 
-/// Why there is no certificate.
+/// The reason why an ACME order failed.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("the request to the ACME server failed")]
@@ -81,7 +83,7 @@ pub(super) struct Issuing {
     timers: Mutex<BTreeMap<At, Timers>>,
 }
 
-/// Whether the server responded with this problem type. Source: RFC 8555, section 6.7.
+/// Returns whether the ACME server responded with the problem type `name`. Source: RFC 8555, section 6.7.
 fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
     let instant_acme::Error::Api(problem) = error else { return false };
     problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
@@ -102,9 +104,9 @@ impl Issuing {
         &self.job.handlers.shared().parts.entropy
     }
 
-    /// Orders a certificate once, and records why that failed if it did.
+    /// Makes one attempt to order a certificate. On failure, stores the reason in the certificate.
     async fn attempt(&self, at: &At, client: &Client) -> Result<(), Error> {
-        // The library panics on a malformed URL in the server's directory.
+        // The ACME library panics on a malformed URL in the server's directory.
         let order = AssertUnwindSafe(Box::pin(self.issue(at, client))).catch_unwind();
         let error = match timeout(ACME_ORDER_TIMEOUT, order).await {
             Ok(Ok(Ok(()) | Err(Error::Gone))) => return Ok(()),
@@ -118,7 +120,7 @@ impl Issuing {
         let stored = self.change(at, |certificate, _| {
             certificate.request.get_or_insert_default().failure = Some(failure.clone());
         });
-        // It is rejected until every controller has been upgraded.
+        // Storing the failure reason is rejected until every controller has been upgraded.
         if let Err(error) = stored.await {
             tracing::debug!(certificate = at.key, error = %chain(&error), "cannot store a failure reason");
         }
@@ -171,7 +173,7 @@ impl Issuing {
         Ok(())
     }
 
-    /// Has all proxies know a proof.
+    /// Stores an HTTP-01 challenge response, and waits up to `SPREAD` for all proxies to receive it.
     async fn spread(&self, at: &At, token: &str, proof: &str) -> Result<(), Error> {
         self.change(at, |certificate, _| {
             let request = certificate.request.get_or_insert_default();
@@ -195,7 +197,7 @@ impl Issuing {
         view.certificates().find(|certificate| certificate.id == *id).cloned()
     }
 
-    /// Changes a certificate as it is now, whoever else does.
+    /// Applies `how` to the current version of a certificate and stores the result. Retries after a concurrent update.
     async fn change(
         &self,
         at: &At,
@@ -222,7 +224,8 @@ impl Issuing {
     }
 }
 
-/// A renewal names the certificate that it replaces, if the server accepts that. Source: RFC 9773, section 5.
+/// Creates an ACME order. A renewal names the certificate that it replaces, if the server accepts that. Source: RFC
+/// 9773, section 5.
 async fn new_order(
     account: &Account,
     identifiers: &[Identifier],
@@ -238,7 +241,7 @@ async fn new_order(
     account.new_order(&NewOrder::new(identifiers)).await
 }
 
-/// The server's explanation of an invalid order.
+/// Returns the ACME server's explanation of an invalid order.
 async fn validation_error(order: &mut Order) -> String {
     let mut authorizations = order.authorizations();
     while let Some(Ok(mut authorization)) = authorizations.next().await {
@@ -250,7 +253,7 @@ async fn validation_error(order: &mut Order) -> String {
     "the ACME server gave no reason".to_owned()
 }
 
-/// The first certificate of a chain in PEM, and those above it.
+/// Splits a PEM chain into the leaf certificate and the remaining certificates.
 fn first(chain: &str) -> (String, String) {
     const END: &str = "-----END CERTIFICATE-----";
     let (body, above) = chain.split_once(END).unwrap_or((chain, ""));

@@ -1,4 +1,4 @@
-//! What each operation of Certificate Manager needs of its caller.
+//! The IAM permissions that each Certificate Manager operation requires.
 
 use berth_model::state::State;
 use berth_proto::acm::v1 as pb;

@@ -1,6 +1,7 @@
-//! Issues and renews the certificates that were requested while no ACME server was configured.
+//! Issues and renews, with a private CA, the certificates that were requested while no ACME server was configured.
 //!
-//! The CA is used for nothing else: whoever may request a certificate must not get one that controllers or proxies trust.
+//! The CA is used for nothing else: a user who may request certificates must not get one that controllers or proxies
+//! trust.
 
 use std::time::Duration;
 
@@ -20,13 +21,13 @@ use crate::job::{self, At, Job, Outcome, Settings, Worker};
 use crate::proposer::ProposeError;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Source: ACM user guide, "Certificate characteristics".
+/// The validity period of an issued certificate. Source: ACM user guide, "Certificate characteristics".
 const LIFETIME: Duration = Duration::from_secs(395 * 86_400);
 const CA_LIFETIME: Duration = Duration::from_secs(30 * 365 * 86_400);
-/// The shortest and the longest time between two looks at the certificates.
+/// The minimum interval between two checks of the certificates. `PERIOD` is the maximum.
 const PAUSE: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(60);
-/// The pause after a failure.
+/// The delay before a retry after a failure.
 const RETRY: Duration = Duration::from_secs(2);
 /// Source: RFC 5280, `ub-common-name`.
 const COMMON_NAME_BYTES: usize = 64;
@@ -87,7 +88,8 @@ fn due(state: &State, now: Timestamp) -> impl Iterator<Item = &Certificate> {
     state.certificates().filter(move |certificate| certificate.is_private() && certificate.is_due(now))
 }
 
-/// Without a CA it only creates that. The change of the state then starts the next round.
+/// Signs a certificate with the private CA. If there is no CA yet, only creates it; that state change starts the next
+/// round.
 async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(), Error> {
     let (shared, view, now) = (job.handlers.shared(), job.feed.view(), job.now());
     let seal = |subject: &str, key: &str| shared.authenticator.seal(subject, key, &shared.parts.entropy);
@@ -117,7 +119,7 @@ async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(
     Ok(())
 }
 
-/// The certificate and the key of a new CA.
+/// Generates the certificate and the private key of a new CA, as PEM.
 fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::Error> {
     let (key, mut params) = (KeyPair::generate()?, valid(Vec::new(), now, CA_LIFETIME)?);
     params.distinguished_name.push(DnType::CommonName, format!("Berth private CA {deployment:.8}"));
@@ -126,7 +128,7 @@ fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::E
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-/// A server certificate and its key.
+/// Generates a server certificate that the CA signs, and its private key.
 fn sign(
     names: Vec<String>,
     (ca, ca_key): (&str, &str),
@@ -142,7 +144,7 @@ fn sign(
     Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
 }
 
-/// It is valid from the day before, for clients whose clocks are behind.
+/// Returns certificate parameters whose validity starts a day before `now`, for clients whose clocks are behind.
 fn valid(names: Vec<String>, now: Timestamp, lifetime: Duration) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     let since_epoch =

@@ -1,4 +1,4 @@
-//! What is in a certificate that somebody brings, and whether its key belongs to it.
+//! Parses a certificate, and checks that its private key belongs to it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,13 +13,13 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::PublicKey;
 
-/// Bytes of a certificate, and of its key. Source: ACM API, `ImportCertificate`.
+/// The maximum size of a certificate and, below, of its private key. Source: ACM API, `ImportCertificate`.
 const BODY_BYTES: usize = 32_768;
 const KEY_BYTES: usize = 5_120;
-/// Bytes of the certificates above it. AWS takes more, and nobody has as many.
+/// The maximum size of a certificate chain. AWS accepts more, but real chains are far smaller.
 const CHAIN_BYTES: usize = 131_072;
 
-/// See the module.
+/// A parsed certificate with its chain and its matching private key.
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) spec: pb::CertificateDetail,
@@ -28,7 +28,7 @@ pub(crate) struct Read {
     pub(crate) key_pem: String,
 }
 
-/// Reads what a request brings, which has to fit together.
+/// Decodes and validates the certificate, chain and private key of an `ImportCertificate` request.
 pub(super) fn read(request: &pb::ImportCertificateRequest) -> Result<Read, ApiError> {
     let body_pem = text("certificate", request.certificate(), BODY_BYTES)?;
     let key_pem = text("private key", request.private_key(), KEY_BYTES)?;
@@ -36,7 +36,7 @@ pub(super) fn read(request: &pb::ImportCertificateRequest) -> Result<Read, ApiEr
     fit(body_pem, chain_pem, key_pem)
 }
 
-/// Reads a certificate, those above it and its key, each as PEM.
+/// Parses a certificate, its chain and its private key from PEM. Returns an error if the key does not match.
 pub(crate) fn fit(body_pem: String, chain_pem: String, key_pem: String) -> Result<Read, ApiError> {
     let mut certificates = parse("certificate", &body_pem)?;
     let (Some(body), true) = (certificates.pop(), certificates.is_empty()) else {
@@ -106,13 +106,13 @@ fn detail(certificate: &X509Certificate<'_>) -> pb::CertificateDetail {
     }
 }
 
-/// Source: ACM API, `KeyAlgorithm`.
+/// Returns ACM's name for the certificate's key algorithm. Source: ACM API, `KeyAlgorithm`.
 fn key_algorithm(certificate: &X509Certificate<'_>) -> String {
     match certificate.public_key().parsed() {
         Ok(PublicKey::RSA(key)) => format!("RSA_{}", key.key_size()),
         Ok(PublicKey::EC(point)) => match point.key_size() {
             384 => "EC_secp384r1".to_owned(),
-            // 521 bits in whole bytes.
+            // P-521: the size may be rounded up to whole bytes, which gives 528 bits.
             521..=528 => "EC_secp521r1".to_owned(),
             _ => "EC_prime256v1".to_owned(),
         },
@@ -120,7 +120,7 @@ fn key_algorithm(certificate: &X509Certificate<'_>) -> String {
     }
 }
 
-/// Source: RFC 5758 and RFC 8017, for the numbers.
+/// Returns ACM's name for the certificate's signature algorithm. Source: RFC 5758 and RFC 8017, for the OIDs.
 fn signature_algorithm(certificate: &X509Certificate<'_>) -> String {
     let number = certificate.signature_algorithm.algorithm.to_id_string();
     let name = match number.as_str() {

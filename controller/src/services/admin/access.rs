@@ -1,4 +1,4 @@
-//! DescribeAccessMode and UpdateAccessMode: the handlers.
+//! The handlers of DescribeAccessMode and UpdateAccessMode.
 
 use berth_model::access::validate;
 use berth_proto::admin::v1 as pb;

@@ -1,4 +1,4 @@
-//! OpenConduit: finds the container, joins its caller with its agent, and keeps a record of who did what.
+//! The `OpenConduit` handler: finds the container, connects the caller to its agent, and writes an audit record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ mod transcript;
 use audit::Record;
 use transcript::Transcript;
 
-/// Opens the conduit that the first message describes.
+/// Opens the exec, copy or port-forwarding stream that the first message describes.
 pub(super) async fn open(
     shared: &Arc<Shared>,
     request: Request<Streaming<pb::ConduitRequest>>,
@@ -53,7 +53,7 @@ pub(super) async fn open(
     let (place, open, group) = resolve(shared, region.as_ref(), start.clone()).await?;
     let idle_max = has_terminal(&open).then_some(IDLE_TERMINAL);
     let record = Record::new(&principal, from, &start, &place, &open, shared.parts.clock.clone());
-    // Written down before it is done: what cannot be accounted for is not done.
+    // Record the action in the task's history first, so that no action runs without an audit record.
     if let Some(line) = record.line() {
         note(&shared.parts, region.as_ref(), place.task, line).await.map_err(Error::from)?;
     }
@@ -70,7 +70,7 @@ pub(super) async fn open(
     let mut transcript = group.map(|group| Transcript::begin(shared, group, &session));
     let (mut record, parts) = (record.begin(), Arc::clone(shared));
     let recorded = async_stream::stream! {
-        // Held until the client goes away, which drops the stream.
+        // Hold the stream slot until the client disconnects, which drops the stream.
         let _slot = slot;
         while let Some(output) = outputs.next().await {
             record.note(&output);
@@ -81,7 +81,7 @@ pub(super) async fn open(
                 && let Some(line) = record.line()
             {
                 let noted = note(&parts.parts, region.as_ref(), place.task, line);
-                // The log has it in any case.
+                // A failure is ignored, because the controller's log records the outcome anyway.
                 let _ = timeout(NOTE_PATIENCE, noted).await;
             }
             yield output;
@@ -90,7 +90,7 @@ pub(super) async fn open(
     Ok(recorded.boxed())
 }
 
-/// How long the last word of a conduit waits for the history.
+/// How long the final message of an exec stream waits for the task's history entry to be written.
 const NOTE_PATIENCE: Duration = Duration::from_secs(2);
 
 async fn note(
@@ -103,7 +103,7 @@ async fn note(
     parts.consensus.propose(command).await.map(drop)
 }
 
-/// Where it goes, what is asked there, and the log group that is to have what is printed.
+/// Returns the target container, the request for its agent, and the log group for the transcript, if any.
 async fn resolve(
     shared: &Shared,
     region: Option<&Region>,
@@ -125,7 +125,7 @@ async fn resolve(
     Ok((place, open, group))
 }
 
-/// Longest id that a caller may choose.
+/// The maximum length of a session id that the caller chooses.
 const SESSION_ID_LENGTH: usize = 96;
 
 fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {

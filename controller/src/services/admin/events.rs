@@ -1,9 +1,9 @@
-//! WatchEvents: the history as it is, then, if asked for, as it grows.
+//! The `WatchEvents` handler: streams the existing history and then, if requested, new events.
 //!
-//! A stream remembers the revision up to which it has told and asks the newest view for what came after. Revisions
-//! order the history and no view is published in the middle of one, so nothing is told twice and nothing is left out.
-//! No view and no queue is kept for a client that reads slowly: it is told later. One that is so slow that the
-//! history dropped entries it was not told ends with an error that says so.
+//! A stream stores the last revision that it has sent, and reads later entries from the newest view. The history is
+//! ordered by revision and views contain only whole revisions, so no event is duplicated or skipped. No view or queue
+//! is held for a slow client: it catches up later. If the history drops entries before they are sent, the stream ends
+//! with an error.
 
 use async_stream::try_stream;
 use berth_model::core::id::{ClusterName, Region, Revision};
@@ -20,14 +20,14 @@ use crate::api::error::{IntoStatus, lagged};
 use crate::api::handlers::{InCluster as _, Shared, note_cluster};
 use crate::limits::EVENTS_PER_BATCH;
 
-/// Which events are asked for.
+/// The criteria that select the events of a stream.
 struct Filter {
     cluster: Option<ClusterName>,
     service: Option<String>,
     since: Option<Timestamp>,
 }
 
-/// The revision up to which a stream has told.
+/// The last revision whose events a stream has sent.
 #[derive(Default)]
 struct Told(Revision);
 
@@ -45,7 +45,7 @@ pub(super) async fn watch(
     shared.caught_up(until).await?;
     let mut views = shared.parts.consensus.views();
     let stream = try_stream! {
-        // Held until the client goes away, which drops the stream.
+        // Hold the stream slot until the client disconnects, which drops the stream.
         let _slot = slot;
         let mut told = Told::default();
         while request.follow || told.0 < until {
@@ -65,7 +65,7 @@ pub(super) async fn watch(
 // === impl Told ===
 
 impl Told {
-    /// The next events of this view, whole revisions of them; `None` when there is nothing new in it.
+    /// Returns the next batch of events, in whole revisions, or `None` if the view has no newer revision.
     fn next(&mut self, view: &State, filter: &Filter) -> Result<Option<Vec<pb::Event>>, Status> {
         if self.0 >= view.revision() {
             return Ok(None);
@@ -89,7 +89,8 @@ impl Told {
         Ok(Some(events))
     }
 
-    /// The history drops its oldest entries: if it is full and begins after what was told last, some may be missing.
+    /// Returns an error if events may have been dropped unsent: the history is full and begins after the last revision
+    /// sent.
     fn check_complete(&self, view: &State) -> Result<(), Status> {
         let begins_later = view.history().next().is_some_and(|oldest| oldest.revision > self.0);
         if self.0 > 0 && begins_later && view.history().count() >= HISTORY_ENTRIES {
@@ -136,7 +137,8 @@ fn event(entry: &HistoryEntry) -> pb::Event {
     }
 }
 
-/// Rewords the messages that `apply` stores, which must stay the same bytes on controllers of every version.
+/// Rewords a stored history message for display. The text that `apply` stores must be identical on controllers of every
+/// version.
 fn reworded(message: &str) -> String {
     const PHRASES: [(&str, &str); 3] = [
         (" is to stop: ", " is stopping: "),

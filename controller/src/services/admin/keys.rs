@@ -1,4 +1,4 @@
-//! Access keys: the handlers.
+//! The admin API's handlers for access keys.
 
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};

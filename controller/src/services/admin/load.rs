@@ -1,4 +1,4 @@
-//! DescribeLoad: what runs, and what it uses.
+//! The `DescribeLoad` handler: the running tasks of a cluster and their resource usage.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{InCluster as _, Shared, note_cluster};
 use crate::samples::used;
 
-/// How busy a cluster is.
+/// Returns a cluster's capacity, and the reserved and used resources of each running task.
 pub(super) async fn describe(
     shared: &Shared,
     region: Option<&Region>,

@@ -1,4 +1,4 @@
-//! ReadLogs: finds the task, and passes on what its agent sends or what the archive has.
+//! The `ReadLogs` handler: streams a task's logs from its agent or from the log archive.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::api::handlers::{InCluster as _, Shared, note_cluster};
 
 mod archived;
 
-/// Opens the stream of what a task's containers printed.
+/// Opens a stream of the output of a task's containers.
 pub(super) async fn read(
     shared: &Shared,
     region: Option<&Region>,
@@ -51,12 +51,13 @@ pub(super) async fn read(
             None => others.push(container.name().to_owned()),
         }
     }
-    // When none is in the archive, the agent is asked for all at once.
+    // If no container logs to the archive, one request to the agent covers all of them.
     let asked = if places.is_empty() { vec![request.container.clone()] } else { others };
     let (id, instance) = (task.id, task.instance);
     drop(view);
     if !places.is_empty() {
-        // The stream reads after the headers have left. This call puts the archive's warning, if any, into them.
+        // The stream reads only after the response headers are sent. This call adds the archive's warning, if any, to
+        // the headers first.
         drop(shared.parts.archive.measure(&[]).await);
     }
     let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };
@@ -77,7 +78,7 @@ pub(super) async fn read(
         streams.push(shared.parts.logs.open(instance, open).await.map_err(Error::from)?);
     }
     let chunks = stream::select_all(streams);
-    // Held until the client goes away or there is no more, either of which drops the stream.
+    // Hold the stream slot until the client disconnects or the logs end. Both drop the stream.
     let chunks = chunks.map(move |chunk| {
         let _slot = &slot;
         chunk
@@ -85,7 +86,7 @@ pub(super) async fn read(
     Ok(chunks.boxed())
 }
 
-/// The task that a request names by its id or ARN.
+/// Finds a task of `cluster` by its id or ARN.
 pub(super) fn find<'a>(cluster: &str, task: &str, view: &'a State) -> Result<&'a Task, ApiError> {
     let cluster = name::active_cluster(Some(cluster), view)?;
     let id = name::task(task, &cluster.name, view)?;

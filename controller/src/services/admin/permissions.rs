@@ -1,4 +1,4 @@
-//! What each operation of the administration API needs of its caller.
+//! The IAM permissions that each operation of the administration API requires.
 
 use berth_model::core::id::Region;
 use berth_model::ecs::validate::execute_command;
@@ -13,7 +13,7 @@ use crate::api::authorization::{Needs, Operations, Resource, Workload, declare};
 
 const EXECUTE_COMMAND: &str = "ecs:ExecuteCommand";
 
-/// An operation that does what an AWS operation does also needs that operation's action.
+/// Declares the permissions. An operation that is equivalent to an AWS operation also requires that operation's action.
 pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["DescribeAccessMode", "WhoAmI"]);
     operations.administrator(&["UpdateAccessMode", "ResetClusterTime"]);
@@ -83,7 +83,8 @@ fn roll_back(request: &pb::RollBackServiceRequest, needs: &mut Needs<'_>) {
     }
 }
 
-/// Without a service the stream has the events of all, so the caller must be allowed to describe all.
+/// Without a service filter the stream has the events of all services, so the caller must be allowed to describe them
+/// all.
 fn watch(request: &pb::WatchEventsRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     if request.cluster.is_empty() {
@@ -116,7 +117,7 @@ fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
         let stream = option("awslogs-stream-prefix").map(|prefix| format!("{prefix}/{name}/{}", task.id));
         let region = option("awslogs-region").map(|region| Region::new(region));
         let there = needs.deployment.in_region(region.as_ref());
-        // A region that is not served, or has no such group, leaves the group in the task's own.
+        // If the configured region is not served or lacks the log group, use the task's region.
         let home = if there.log_group(group).is_some() && region.is_some() { &there } else { view };
         needs.also("logs:GetLogEvents", resources::log_stream(group, stream.as_deref().unwrap_or("*"), home));
     }
@@ -131,7 +132,7 @@ fn open_conduit(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
         task = task.key("ecs:container-name", container);
     }
     let is_port = matches!(start.target.as_ref().and_then(|it| it.target.as_ref()), Some(Target::Dial(_)));
-    // A Session Manager session was granted for an AWS operation, which needs nothing of Berth's own.
+    // A Session Manager session was authorised for an AWS operation, so no Berth-specific action is required.
     let action = needs.granted_by.unwrap_or(if is_port { "ssm:StartSession" } else { EXECUTE_COMMAND });
     if needs.granted_by.is_some() {
         needs.nothing();

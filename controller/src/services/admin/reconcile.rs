@@ -10,7 +10,7 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{Context, Everything, Group, once, row};
 
-/// How often what is over is looked at.
+/// The interval at which the reaper checks for finished resources.
 const REAPER_RESYNC: Duration = Duration::from_secs(60);
 
 pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {

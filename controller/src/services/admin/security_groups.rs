@@ -1,4 +1,4 @@
-//! Security groups: the handlers.
+//! The admin API's handlers for security groups.
 
 use berth_model::ec2::security_group::{self, SecurityGroup};
 use berth_model::ec2::validate;

@@ -1,4 +1,4 @@
-//! ReadUsage: finds the task, and asks its agent.
+//! The `ReadUsage` handler: finds the task and queries its agent.
 
 use berth_model::core::id::Region;
 use berth_proto::admin::v1 as pb;
@@ -9,7 +9,7 @@ use super::logs::find;
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{InCluster as _, Shared, note_cluster};
 
-/// What a task uses, as its agent tells.
+/// Returns a task's resource usage, as reported by its agent.
 pub(super) async fn read(
     shared: &Shared,
     region: Option<&Region>,

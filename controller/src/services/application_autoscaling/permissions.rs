@@ -1,4 +1,4 @@
-//! What each operation of Application Auto Scaling needs of its caller.
+//! The IAM permissions that each Application Auto Scaling operation requires.
 
 use berth_model::application_autoscaling::validate::{self, Reference};
 use berth_model::state::State;
@@ -51,7 +51,8 @@ pub(super) fn declare(operations: &mut Operations) {
     });
 }
 
-/// Whoever decides how a service scales must be allowed to update it. The ARN of a target does not say whose it is.
+/// Also requires `ecs:UpdateService` on the scaled service, because the ARN of a scalable target does not identify the
+/// service.
 fn scale(reference: Reference<'_>, needs: &mut Needs<'_>) {
     needs.optional_key("application-autoscaling:service-namespace", reference.0);
     needs.optional_key("application-autoscaling:scalable-dimension", reference.2);

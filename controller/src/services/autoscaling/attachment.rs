@@ -1,4 +1,5 @@
-//! Lifecycle hooks, warm pools, load balancers and notifications of groups. Berth has none, but Terraform lists them.
+//! The handlers for lifecycle hooks, warm pools, load balancers and notifications of Auto Scaling groups. Berth has
+//! none of these, but Terraform lists them.
 
 use berth_model::autoscaling::validate::balancer::{self, List};
 use berth_model::autoscaling::validate::{bounds, find};

@@ -40,7 +40,8 @@ impl LaunchConfigurations for Handlers {
     }
 }
 
-/// User data runs as root and may contain secrets, so it is guarded as that of a launch template is.
+/// Declares the permissions. User data runs as root and may contain secrets, so it is protected as in a launch
+/// template.
 pub(super) fn declare(operations: &mut Operations) {
     declare!(
         operations,

@@ -1,4 +1,4 @@
-//! What each operation of EC2 Auto Scaling needs of its caller.
+//! The IAM permissions that each EC2 Auto Scaling operation requires.
 
 use berth_model::autoscaling::validate::referenced_template;
 use berth_model::autoscaling::view;
@@ -7,7 +7,7 @@ use berth_proto::asg::v1 as pb;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 
-/// The needs that `CreateAutoScalingGroup` and `UpdateAutoScalingGroup` share.
+/// Declares the permissions that `CreateAutoScalingGroup` and `UpdateAutoScalingGroup` both require.
 macro_rules! define {
     ($request:ident, $needs:ident) => {{
         $needs.optional_key("autoscaling:MinSize", $request.min_size);
@@ -45,7 +45,7 @@ pub(super) fn declare(operations: &mut Operations) {
     super::scaling::declare(operations);
 }
 
-/// The group with this name. The id in its ARN is `*` if it does not exist.
+/// Returns the IAM resource of the named group. The id in its ARN is `*` if the group does not exist.
 pub(super) fn group(name: &str, view: &State) -> Resource {
     match view.asg().group(name) {
         Some(group) => {
@@ -112,7 +112,8 @@ fn group_of(instance: &str, view: &State) -> Resource {
     view.asg().machine(instance).map(|machine| group(&machine.group, view)).unwrap_or_default()
 }
 
-/// As on AWS, whoever gives a group a template must be allowed to launch instances from it, with its instance profile.
+/// As on AWS, a caller who sets a group's launch template must be allowed to launch instances from it, with its
+/// instance profile.
 fn launch(
     template: Option<&pb::LaunchTemplateSpecification>,
     policy: Option<&pb::MixedInstancesPolicy>,

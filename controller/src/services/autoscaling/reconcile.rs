@@ -1,4 +1,4 @@
-//! The reconciler of groups.
+//! The reconciler of Auto Scaling groups.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::reconcile::{At, Context, Group, row};
 
 pub(super) mod scaling;
 
-/// How soon a group notices that tasks have ended, or that its template or its provider has changed.
+/// The resync interval: how soon a group notices that tasks have ended, or that its launch template or capacity
+/// provider has changed.
 const RESYNC: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -46,7 +47,8 @@ impl Group for Groups {
                 view.asg().groups().filter(|group| group.tuning.backs_fargate || is_near(&group.name));
             groups.for_each(|group| poke(&group.name));
         } else if let Change::Instance { id, .. } = change {
-            // Only a machine that joins or leaves. A busy host changes with every task.
+            // Wake the group only for a machine that is joining or leaving. A busy host's instance changes with every
+            // task.
             let name = view.instance(*id).map(|instance| instance.spec.ec2_instance_id()).unwrap_or_default();
             let is_settled = machine_of(view, *id).is_some_and(|machine| machine.is_active());
             view.asg()

@@ -11,7 +11,7 @@ use berth_model::state::State;
 use berth_proto::asg::v1 as pb;
 use serde_json::json;
 
-/// A group without its instances. Settings that were never given have AWS's defaults, which Terraform reads back.
+/// Renders a group without its instances. Unset settings get AWS's defaults, which Terraform reads back.
 pub(super) fn group(group: &Group, view: &State) -> pb::AutoScalingGroup {
     let mut spec = group.spec.to_owned_message();
     if spec.termination_policies.is_empty() {
@@ -52,7 +52,7 @@ pub(super) fn instances(group: &Group, view: &State) -> Vec<pb::Instance> {
     view.asg().machines_of(&group.name).map(|machine| instance(machine, view)).collect()
 }
 
-/// AWS spells the health in capitals here, and only here.
+/// Renders the details of an instance. AWS returns the health status in upper case in this type only.
 pub(super) fn instance_details(machine: &Machine, view: &State) -> pb::AutoScalingInstanceDetails {
     let instance = instance(machine, view);
     pb::AutoScalingInstanceDetails {
@@ -94,7 +94,7 @@ pub(super) fn activity(activity: &Activity, group: &Group, view: &State) -> pb::
     }
 }
 
-/// The latest activity of each terminated instance. `None` if the group is gone.
+/// Returns the latest activity of each terminated instance, or `None` if the group was deleted.
 pub(super) fn terminated(
     terminated: &Terminated,
     view: &State,
@@ -132,7 +132,7 @@ pub(super) fn refresh(refresh: &Refresh, group: &str, view: &State) -> pb::Insta
     }
 }
 
-/// A count as a field of a response.
+/// Converts a count to an `i32` response field, or `None` if it does not fit.
 pub(super) fn int(number: impl TryInto<i32>) -> Option<i32> {
     number.try_into().ok()
 }
@@ -155,7 +155,7 @@ fn instance(machine: &Machine, view: &State) -> pb::Instance {
     }
 }
 
-/// A driver's messages and console output can have control characters, which XML cannot carry.
+/// Removes the control characters that XML cannot carry. A driver's messages and console output may contain them.
 fn printable(text: &str) -> String {
     let is_allowed =
         |char: &char| !(char.is_control() || ['\u{fffe}', '\u{ffff}'].contains(char)) || *char == '\n';

@@ -1,4 +1,4 @@
-//! Scaling policies and scheduled actions of groups: handlers and permissions.
+//! The handlers and permissions for the scaling policies and scheduled actions of Auto Scaling groups.
 
 use berth_model::autoscaling::scaling::split_policy_arn;
 use berth_model::autoscaling::validate::scaling::{policy, schedule};
@@ -35,7 +35,7 @@ pub(super) fn declare(operations: &mut Operations) {
         let in_arn = split_policy_arn(request.policy_name()).map(|(group, _)| group);
         needs.on(group(in_arn.unwrap_or_else(|| request.auto_scaling_group_name()), needs.view));
     });
-    // A policy that limits a group's size must also limit what a schedule makes of it.
+    // An IAM policy that limits a group's size must also limit the sizes in a scheduled action.
     declare!(operations, PutScheduledUpdateGroupActionRequest, |request, needs| {
         needs.optional_key("autoscaling:MinSize", request.min_size);
         needs.optional_key("autoscaling:MaxSize", request.max_size);

@@ -21,17 +21,17 @@ mod machine;
 
 /// How often machines and drivers are scanned for calls that are due, and the pause after a write has failed.
 const PERIOD: Duration = Duration::from_secs(1);
-/// What a round may take beyond its driver calls. It covers the wait for a machine that is stopping.
+/// The time that a round may take in addition to its driver calls. It covers the wait for a machine that is stopping.
 const ROUND_MARGIN: Duration = Duration::from_secs(600);
 
-/// What both jobs need to call drivers and record the results.
+/// The dependencies that the machine job and the driver job use to call drivers and record the results.
 struct Calls {
     shared: Arc<Shared>,
     proposer: Proposer,
     drivers: Drivers,
 }
 
-/// A driver's error as it is stored.
+/// Converts a driver's error to its stored form.
 fn failure(error: &berth_driver::Error) -> Failure {
     let code = match error.code {
         Code::Capacity => ErrorCode::Capacity,
@@ -59,7 +59,8 @@ impl Calls {
         self.proposer.now()
     }
 
-    /// Longer than one call of each verb, so that a driver's own timeouts come first.
+    /// Returns the timeout of a round. It exceeds one call of each driver verb, so that a driver's own timeouts expire
+    /// first.
     fn round_timeout(&self) -> Duration {
         let verbs = [Verb::Describe, Verb::List, Verb::Get, Verb::Create, Verb::Delete, Verb::Console];
         let total = |driver: &berth_driver::Driver| {

@@ -1,6 +1,7 @@
-//! What each operation of the capacity API needs of its caller.
+//! The IAM permissions that each operation of the capacity API requires.
 //!
-//! A group's description names tasks and volumes, so a group counts as a resource of the cluster that its machines join.
+//! A group's description names tasks and volumes, so a group counts as a resource of the cluster that its machines
+//! join.
 
 use berth_model::autoscaling::view::arn;
 use berth_proto::capacity::v1 as pb;

@@ -120,7 +120,7 @@ fn shape(shape: &Shape) -> pb::Shape {
     }
 }
 
-/// A backoff that is in effect, or a fault of the driver.
+/// Describes the group's current problem, if any: an active launch backoff, or a fault of the driver.
 fn problem(group: &Group, view: &State, drivers: &Drivers, now: Timestamp) -> Option<String> {
     let lasts = |backoff: &&Backoff| backoff.until.is_none_or(|until| until > now);
     let status = view.asg().status(&group.name);

@@ -1,4 +1,4 @@
-//! The API as a stack's principal sees it.
+//! Calls Berth's API on behalf of a stack's principal.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use crate::client::{Caller, Client};
 /// The service principal that assumes the role of a stack.
 pub(super) const SERVICE_PRINCIPAL: &str = "cloudformation.amazonaws.com";
 
-/// See the module.
+/// An API client that makes calls as a stack's principal.
 #[derive(Clone)]
 pub(super) struct Account {
     pub(super) client: Client,

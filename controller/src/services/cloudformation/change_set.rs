@@ -1,4 +1,4 @@
-//! Change sets. One is complete when `CreateChangeSet` returns.
+//! Creates, executes and deletes change sets. A change set is complete when `CreateChangeSet` returns.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::{find, listed};
 /// Clients recognise an empty change set by this reason.
 const NO_CHANGES: &str =
     "The submitted information didn't contain changes. Submit different information to create a change set.";
-/// The size of the problems in the reason of a change set.
+/// The maximum size of the problem list in a change set's status reason.
 const REASON_BYTES: usize = 64 << 10;
 
 pub(super) async fn create(

@@ -1,6 +1,7 @@
-//! The key that encrypts a stack's template, parameters, properties and attributes, any of which may contain a password.
+//! The key that encrypts a stack's template, parameters, properties and attributes, any of which may contain a
+//! password.
 //!
-//! Only this key is sealed with the cluster's, so a key rotation re-seals one value for each stack.
+//! Only this key is sealed with the installation's sealing key, so a key rotation re-seals one value for each stack.
 
 use std::sync::Arc;
 
@@ -18,10 +19,10 @@ use serde_json::Value;
 use crate::api::auth::SealingKey;
 use crate::api::handlers::Shared;
 
-/// The key is the stack's own, so its texts need no associated data.
+/// Each stack has its own key, so its encrypted values need no associated data.
 const SUBJECT: &str = "";
 
-/// See the module.
+/// The encryption key of one stack.
 #[derive(Clone)]
 pub(super) struct DataKey {
     key: Arc<SealingKey>,
@@ -40,11 +41,11 @@ pub(super) fn scope(name: &str, id: &str, view: &State) -> Scope {
     }
 }
 
-/// Runs work on a template, which can take a large part of a second, away from the threads that serve requests.
+/// Runs `work` off the threads that serve requests, because evaluating a template can take a large part of a second.
 pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    // A panic costs one request or one stack its result.
+    // Catch a panic, so that it fails only one request or one stack.
     let result =
         crate::compute::run_for_request(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)))
             .await;
@@ -58,7 +59,7 @@ fn unreadable() -> ApiError {
 // === impl DataKey ===
 
 impl DataKey {
-    /// A key for a new stack, and its sealed form.
+    /// Generates a key for a new stack. Returns the key and its sealed form.
     pub(super) fn generate(name: &str, shared: &Shared) -> (Self, Vec<u8>) {
         let entropy = shared.parts.entropy.clone();
         let digits = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
@@ -93,14 +94,15 @@ impl DataKey {
         Ok(resource::Physical { id: physical.id.clone(), attributes: self.open(&physical.attributes)? })
     }
 
-    /// The value of `Ref` or of an attribute, if the resource has it.
+    /// Returns a resource's attribute `name`, or its `Ref` value if `name` is `None`. The result is `None` if there is
+    /// no such attribute.
     pub(super) fn attribute(&self, physical: &Physical, name: Option<&str>) -> Result<Option<Value>, String> {
         let mut opened = self.open_physical(physical).map_err(|error| error.to_string())?;
         let value = opened.attributes.remove(name.unwrap_or("Ref"));
         Ok(value.or_else(|| name.is_none().then(|| opened.id.into())))
     }
 
-    /// Evaluates a stored definition again.
+    /// Decrypts a stored stack definition and evaluates it into a blueprint.
     pub(super) async fn blueprint(
         &self,
         definition: &Definition,

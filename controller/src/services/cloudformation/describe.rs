@@ -1,4 +1,4 @@
-//! The requests that only read.
+//! The read-only operations of CloudFormation.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ fn page_of<T>(
     Ok(bounds.take(rest.map(|(_, item)| item), key))
 }
 
-/// The resources of a stack, and those that wait for their deletion unless they were replaced.
+/// Returns the resources of a stack, including those that await deletion, unless a replacement has their logical id.
 fn resources(stack: &Stack) -> impl Iterator<Item = &Resource> {
     let retired = stack.retired.values().filter(|it| !stack.resources.contains_key(&it.logical_id));
     stack.resources.values().chain(retired).map(AsRef::as_ref)
@@ -130,7 +130,7 @@ pub(super) fn change_sets(
     })
 }
 
-/// The template of a change set, or else of a stack, as it was given. A stack in review has none.
+/// Returns the original template of a change set, or else of a stack. A stack in `REVIEW_IN_PROGRESS` has no template.
 pub(super) fn template(
     stack: &str,
     change_set: &str,

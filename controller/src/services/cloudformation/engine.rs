@@ -18,12 +18,12 @@ use berth_model::state::View;
 use self::runner::Runner;
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
 
-/// The pause after a scan, so that a busy cluster does not cause one for each log entry.
+/// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a stack whose runner failed is tried again.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The job that runs the operation in progress of each stack.
 pub(super) struct Stacks(Job);
 
 /// The id of a stack, which is its ARN.
@@ -38,7 +38,8 @@ impl Worker for Stacks {
     }
 
     fn settings(&self) -> Settings {
-        // A stack waits for its nested stacks, so any limit could deadlock. The quota of stacks is the bound.
+        // A stack waits for its nested stacks, so any concurrency limit could deadlock. The stack quota bounds the
+        // concurrency.
         let concurrency = usize::MAX;
         Settings {
             on_change: Some(SCAN_PAUSE),

@@ -1,4 +1,4 @@
-//! Finds the stacks and change sets that requests name. Clients compare these error messages.
+//! Finds the stacks and change sets that requests name. Clients match on the text of these error messages.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use berth_model::core::error::{ApiError, StackError};
 use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
 
-/// A stack by name or ARN. The ARN also finds one that was deleted recently.
+/// Finds a stack by name or ARN. An ARN also finds a recently deleted stack.
 pub(super) fn stack<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Stack>, ApiError> {
     view.stacks().stack(reference).ok_or_else(|| invalid(format!("Stack with id {reference} does not exist")))
 }
 
-/// A stack that has not been deleted.
+/// Finds a stack that has not been deleted, by name or ARN.
 pub(super) fn live<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Stack>, ApiError> {
     let found = view.stacks().stack(reference).filter(|stack| stack.status != Status::DeleteComplete);
     found.ok_or_else(|| invalid(format!("Stack [{reference}] does not exist")))
 }
 
-/// A change set by its ARN, or by its name and its stack.
+/// Finds a change set by its ARN, or by its name and its stack.
 pub(super) fn change_set<'a>(
     stack: &str,
     reference: &str,
@@ -39,7 +39,7 @@ pub(super) fn change_set<'a>(
     })
 }
 
-/// The stack that is named, or that has the physical resource.
+/// Finds the stack that the request names, or that contains the request's physical resource.
 pub(super) fn owner<'a>(
     request: &pb::DescribeStackResourcesRequest,
     view: &'a State,

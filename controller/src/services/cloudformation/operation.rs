@@ -1,4 +1,4 @@
-//! The requests that start, stop and resume the operations of a stack.
+//! Validates the requests that start, stop and resume the operations of a stack.
 
 use berth_model::cloudformation::view::invalid;
 use berth_model::cloudformation::{Command, Edit, OnFailure, Operation, Phase, Source, Stack, Status, Verb};
@@ -15,13 +15,14 @@ use super::session::{
 use super::{find, listed, source};
 use crate::api::error::Error;
 
-/// The size of the problems in an error. gRPC sends it in a header, twice.
+/// The maximum size of the problem list in an error. gRPC sends it in headers, twice.
 const ERROR_BYTES: usize = 2500;
 
 /// The ids of a stack and of its operation.
 pub(super) type Started = (String, Option<String>);
 
-/// A request whose decision needed calls: its result, and the command unless it is a repeat.
+/// The outcome of a validation that calls other services: the result, and the command to propose (`None` for a repeated
+/// request).
 pub(super) type Prepared<T> = Result<(T, Option<Command>), Error>;
 
 fn started(stack: &Stack) -> Started {
@@ -188,7 +189,7 @@ pub(super) fn delete(request: &pb::DeleteStackRequest, view: &State, session: &S
                 )?
             };
             let mut edits = start(operation, role, Source::Unchanged, Status::DeleteInProgress);
-            // Removing the outputs is rejected while another stack imports one.
+            // Removing the outputs is rejected while another stack imports one of them.
             edits.extend([Edit::Outputs(Vec::new()), Edit::Commit { keep: Vec::new() }]);
             edits
         }
@@ -196,7 +197,8 @@ pub(super) fn delete(request: &pb::DeleteStackRequest, view: &State, session: &S
     Ok(((), Some(command(stack, edits))))
 }
 
-/// A mistyped name would delete or roll back what was to be left alone.
+/// Rejects logical ids that the stack does not have. A mistyped id would delete or roll back a resource that was meant
+/// to be skipped.
 fn check_named(logical_ids: &[String], stack: &Stack) -> Result<(), ApiError> {
     let is_known = |id: &&String| {
         stack.resources.contains_key(*id) || stack.retired.values().any(|it| it.logical_id == **id)

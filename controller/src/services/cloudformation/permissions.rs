@@ -1,4 +1,5 @@
-//! What each operation of CloudFormation needs of its caller. The calls that a stack makes are authorised when it makes them.
+//! The IAM permissions that each CloudFormation operation requires. A stack's own calls are authorised when it makes
+//! them.
 
 use berth_model::cloudformation::{Stack, view};
 use berth_model::state::State;
@@ -89,7 +90,7 @@ fn resource(stack: &Stack) -> Resource {
     Resource::new(&stack.id).tags(stack.definition.iter().flat_map(|definition| &definition.tags))
 }
 
-/// The stack with this name or ARN. The id in its ARN is `*` if it does not exist.
+/// Returns the IAM resource of the stack with this name or ARN. The id in its ARN is `*` if the stack does not exist.
 fn named(reference: &str, view: &State) -> Resource {
     match view.stacks().stack(reference) {
         Some(stack) => resource(stack),

@@ -13,14 +13,14 @@ use serde_json::Value;
 
 use super::data_key::DataKey;
 
-/// What a blueprint would do to a stack.
+/// The changes that a blueprint would make to a stack.
 #[derive(Default)]
 pub(super) struct Preview {
     pub(super) changes: Vec<PlannedChange>,
     pub(super) problems: Vec<String>,
 }
 
-/// The properties that differ, and whether each replaces the resource.
+/// Returns the properties that differ, and whether each difference replaces the resource.
 pub(super) fn differences(
     resource: &Resource,
     old: &Properties,
@@ -42,7 +42,7 @@ pub(super) fn differences(
     names.into_iter().map(|name| (name.clone(), replacement(name))).collect()
 }
 
-/// Why a resource cannot be replaced: its replacement would have the same name while it still exists.
+/// Returns an error message if the resource cannot be replaced because its replacement would have the same name.
 pub(super) fn name_conflict(
     resource: &Resource,
     old: &Properties,
@@ -61,7 +61,7 @@ pub(super) fn name_conflict(
     })
 }
 
-/// Whether an update in place can change an attribute.
+/// Returns whether an in-place update of a resource can change this attribute.
 fn is_mutable(attribute: &str) -> bool {
     attribute.starts_with("Outputs.") || attribute.ends_with("VersionNumber") || attribute == "Value"
 }

@@ -18,17 +18,17 @@ use super::account::Account;
 use super::data_key::{DataKey, compute};
 use super::preview::preview;
 
-/// How often the result of a lookup may lead to another.
+/// The maximum number of lookup rounds. The result of one lookup can require another.
 const ROUNDS: usize = 4;
-/// Templates select up to three zones.
+/// The minimum number of availability zones that a lookup returns, because templates select up to three.
 const ZONES: usize = 3;
 const CAPABILITIES: [&str; 3] = ["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"];
 
-/// What a request wants a stack to be.
+/// The template, parameters and settings that a request specifies for a stack.
 pub(super) struct Wanted<'a> {
     pub(super) template: String,
     pub(super) parameters: &'a [pb::Parameter],
-    /// `None` keeps the stack's.
+    /// The new tags, or `None` to leave the stack's tags unchanged.
     pub(super) tags: Option<&'a [pb::Tag]>,
     pub(super) capabilities: &'a [String],
 }
@@ -42,11 +42,11 @@ pub(super) struct Subject {
     pub(super) view: RegionView,
 }
 
-/// A definition, and what it would do.
+/// A validated stack definition, and the changes that it would make.
 pub(super) struct Proposal {
     pub(super) definition: Arc<Definition>,
     pub(super) changes: Vec<PlannedChange>,
-    /// Why it cannot be applied.
+    /// The problems that prevent the definition from being applied.
     pub(super) problems: Vec<String>,
     /// Whether the stack has this definition already.
     pub(super) is_current: bool,
@@ -79,7 +79,7 @@ pub(super) async fn propose(wanted: Wanted<'_>, subject: &Subject) -> Result<Pro
     })
     .await?;
     problems.extend(found);
-    // A broken template makes the comparison report the same again.
+    // If the template has problems, the preview would only repeat them.
     problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
 
     let inputs = blueprint.inputs();
@@ -171,7 +171,8 @@ fn arguments(
     }
 }
 
-/// The error of a request whose own call failed. Clients retry it if that may help.
+/// Converts the failure of an internal call to the request's error. A transient failure becomes throttling, which
+/// clients retry.
 fn passed_on(subject: &str, failure: &Failure) -> ApiError {
     let message = format!("{subject}: {failure}");
     if failure.is_transient { ApiError::new(Exception::Throttling, message) } else { invalid(message) }
@@ -197,7 +198,7 @@ async fn resolve_stored(
     Ok(())
 }
 
-/// Evaluates the template with all its lookups. Those that fail are returned as problems.
+/// Evaluates the template with all its lookups. Failed lookups are returned as problems.
 async fn evaluate(
     template: Arc<Template>,
     mut inputs: Inputs,
@@ -255,7 +256,8 @@ async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
     }
 }
 
-/// What is known of nested templates without their parameters. The rest is found when each nested stack begins.
+/// Returns the problems of nested templates that can be found without their parameters. Others are found when each
+/// nested stack starts.
 async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec<String>, ApiError> {
     let mut problems = Vec::new();
     for resource in

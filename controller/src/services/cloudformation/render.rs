@@ -1,4 +1,4 @@
-//! Stacks, change sets and templates as the API shows them.
+//! Renders stacks, change sets and templates as API messages.
 
 use berth_model::cloudformation::{
     ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
@@ -10,7 +10,7 @@ use berth_stack::template::Template;
 
 use super::data_key::DataKey;
 
-/// What a `NoEcho` value is shown as.
+/// The placeholder for a `NoEcho` value.
 const HIDDEN: &str = "****";
 
 fn parameters(definition: &Definition, key: &DataKey) -> Vec<pb::Parameter> {
@@ -101,7 +101,8 @@ pub(super) fn event(stack: &Stack, event: &Event) -> pb::StackEvent {
     }
 }
 
-/// A resource as one of the three messages that differ only in the stack's names and the name of the time.
+/// Renders a resource as one of three message types, which differ only in the stack name and id and in the name of the
+/// time field.
 macro_rules! resource {
     ($message:ident, $resource:ident, $time:ident $(, $stack:ident)?) => {
         pb::$message {

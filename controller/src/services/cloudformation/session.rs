@@ -1,4 +1,4 @@
-//! What the handlers that change a stack share: the caller, the stack's principal, and a new operation.
+//! Code shared by the handlers that change a stack: the caller, the stack's principal, and starting an operation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::region::Chosen;
 /// The longest name of a stack or change set. Source: CloudFormation's API.
 const NAME_BYTES: usize = 128;
 
-/// A request that changes a stack.
+/// The context of a request that changes a stack.
 pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
     client: Client,
@@ -45,7 +45,8 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
     if is_valid { Ok(()) } else { Err(invalid(message())) }
 }
 
-/// Rejects the settings that are accepted only with their defaults.
+/// Rejects notification ARNs, rollback triggers and deployment modes, which are accepted only with their default
+/// values.
 pub(super) fn check_unsupported(
     notification_arns: &[String],
     rollback: Option<&pb::RollbackConfiguration>,
@@ -65,7 +66,7 @@ pub(super) fn check_unsupported(
     Ok(())
 }
 
-/// `OnFailure` or `OnStackFailure`, which exclude `DisableRollback`.
+/// Parses `OnFailure` or `OnStackFailure`, which conflict with `DisableRollback`.
 pub(super) fn on_failure(name: &str, disables_rollback: bool) -> Result<Option<OnFailure>, ApiError> {
     match (name, disables_rollback) {
         ("", false) => Ok(None),
@@ -89,7 +90,7 @@ pub(super) fn check_updatable(stack: &Stack) -> Result<(), ApiError> {
     Err(invalid(format!("Stack:{} is in {} state and can not be updated.", stack.id, stack.status.name())))
 }
 
-/// The origin of a command that does not depend on how far the operation in progress is.
+/// Returns a command precondition that stays valid while the stack's running operation progresses within its phase.
 pub(super) fn origin(stack: &Stack) -> Origin {
     stack
         .running()
@@ -111,12 +112,13 @@ pub(super) fn start(
     vec![begin, Edit::Status(status, Some("User Initiated".to_owned()))]
 }
 
-/// The role that a request names, or else the stack's.
+/// Returns the role that a request names, or else the stack's role.
 pub(super) fn role(given: &str, stack: Option<&Stack>) -> Option<String> {
     Some(given.to_owned()).filter(|role| !role.is_empty()).or_else(|| stack?.role_arn.clone())
 }
 
-/// Adapts an update to its stack.
+/// Completes an update operation: links it to the parent stack's update, and disables rollback if the stack was never
+/// created successfully.
 pub(super) fn update_of(stack: &Stack, operation: Operation, view: &State) -> Operation {
     let parent = stack.ancestors.last().and_then(|id| view.stacks().stack(id)?.running());
     // A stack whose creation failed has nothing to roll back to.
@@ -160,7 +162,7 @@ impl Session {
         Ok(Account { client: self.client.clone(), caller: caller.unwrap_or_else(|| self.caller.clone()) })
     }
 
-    /// An operation with default settings.
+    /// Returns a new operation with default settings.
     pub(super) fn operation(
         &self,
         verb: Verb,
@@ -185,7 +187,7 @@ impl Session {
         })
     }
 
-    /// A stack that exists, and the origin of a command that requires it to be unchanged.
+    /// Returns an existing stack as the request's subject, and a command precondition that the stack is unchanged.
     pub(super) fn existing(
         &self,
         stack: &Arc<Stack>,
@@ -202,7 +204,8 @@ impl Session {
         Ok((subject, Origin::Generation(stack.generation)))
     }
 
-    /// A stack that does not exist yet, and the origin of the command that creates it.
+    /// Returns a stack that does not exist yet as the request's subject, and the precondition of the command that
+    /// creates it.
     pub(super) fn absent(
         &self,
         name: &str,

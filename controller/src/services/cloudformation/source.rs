@@ -1,4 +1,5 @@
-//! Where a request's template comes from. A URL only names a bucket and a key in Berth's own S3: it is never fetched.
+//! Loads a request's template. A `TemplateURL` only names a bucket and a key in Berth's own S3, and is never fetched
+//! over HTTP.
 
 use berth_model::cloudformation::view::invalid;
 use berth_model::core::error::ApiError;
@@ -22,7 +23,8 @@ pub(super) fn location(url: &str) -> Result<(String, String), ApiError> {
     Ok((bucket.to_owned(), percent_decode_str(key).decode_utf8().map_err(|_| wrong())?.into_owned()))
 }
 
-/// The template that a request has or names. The caller's permission to read the object has been checked.
+/// Returns the template from the request's body or URL. The caller's permission to read the S3 object has already been
+/// checked.
 pub(super) async fn text(shared: &Shared, body: &str, url: &str) -> Result<String, Error> {
     if body.is_empty() == url.is_empty() {
         return Err(invalid("Exactly one of TemplateBody and TemplateURL must be specified.").into());

@@ -1,4 +1,4 @@
-//! A validated LookupEvents request, and which records match it.
+//! Validates a `LookupEvents` request, and matches audit records against it.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::logs::Position;
@@ -6,7 +6,7 @@ use berth_proto::cloudtrail::v1 as pb;
 use berth_proto::peer::v1::LogEvent;
 use serde_json::Value;
 
-/// Source: CloudTrail API, `MaxResults`.
+/// The maximum page size. Source: CloudTrail API, `MaxResults`.
 const PAGE: i32 = 50;
 const KEYS: [&str; 8] = [
     "AccessKeyId",
@@ -18,16 +18,16 @@ const KEYS: [&str; 8] = [
     "ResourceType",
     "Username",
 ];
-/// The terms of all attributes together must fit into a filter pattern.
+/// The maximum length of a search term, so that the terms of all attributes fit into one filter pattern.
 const TERM_BYTES: usize = 100;
-/// The length of what Secrets Manager appends to a name in an ARN: `-AbCdEf`.
+/// The length of the suffix that Secrets Manager appends to a name in an ARN: `-AbCdEf`.
 const SECRET_SUFFIX: usize = 7;
 
-/// What to look up.
+/// A validated `LookupEvents` request.
 pub(super) struct Query<'a> {
     attributes: &'a [pb::LookupAttribute],
     pub(super) from: Option<Position>,
-    /// Exclusive.
+    /// The exclusive upper bound of the search.
     pub(super) until: Option<Position>,
     pub(super) size: usize,
 }
@@ -68,7 +68,8 @@ impl<'a> Query<'a> {
         Ok(Self { attributes, from: start.map(at), until, size })
     }
 
-    /// A filter pattern that every matching record satisfies, so that each controller discards most others itself.
+    /// Returns a filter pattern that every matching record satisfies, so that each controller discards most other
+    /// records locally.
     pub(super) fn pattern(&self) -> String {
         let term = |attribute: &pb::LookupAttribute| {
             let value = attribute.attribute_value();
@@ -84,7 +85,7 @@ impl<'a> Query<'a> {
         self.attributes.iter().filter_map(term).collect::<Vec<_>>().join(" ")
     }
 
-    /// The event of a record, if it has all attributes.
+    /// Converts a stored record to an event, or returns `None` if it does not match all lookup attributes.
     pub(super) fn matching(&self, stored: LogEvent) -> Option<pb::Event> {
         let record: Value = serde_json::from_str(&stored.message).ok()?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -102,7 +103,7 @@ impl<'a> Query<'a> {
                 nanos: 0,
             }),
             event_source: text(&record["eventSource"]),
-            // The name of a user, or of a role's session.
+            // The IAM user name, or else the session name of an assumed role.
             username: text(&identity["userName"])
                 .or_else(|| identity["arn"].as_str()?.rsplit('/').next().map(str::to_owned)),
             resources: resources.map(resource).collect(),
@@ -131,7 +132,7 @@ fn has(attribute: &pb::LookupAttribute, event: &pb::Event, record: &Value) -> bo
     }
 }
 
-/// Whether `name` is the ARN, or whole segments of it after the resource type.
+/// Returns whether `name` equals the ARN, or whole path segments of it after the resource type.
 fn is_named(arn: &str, name: &str) -> bool {
     let part = arn.splitn(6, ':').nth(5).unwrap_or_default();
     let bare = part.strip_prefix("secret:").and_then(|_| part.get(..part.len().checked_sub(SECRET_SUFFIX)?));

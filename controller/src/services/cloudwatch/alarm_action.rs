@@ -1,6 +1,6 @@
-//! The job that hands alarm actions with a URL to the outbox.
+//! The job that queues alarm actions with a URL in the outbox.
 //!
-//! Older controllers do not know such deliveries. Until all have been upgraded, the job posts to the URL itself.
+//! Older controllers do not support these deliveries. Until all have been upgraded, the job posts to the URL itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use serde_json::json;
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
 use crate::limits::ALARM_POSTS;
 
-/// How often the alarms are searched. A mute rule can end without a change of the state.
+/// The interval between scans of the alarms. Scans are needed because a mute rule can expire without a state change.
 const RESYNC: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The job that sends the notifications for alarm actions that are URLs.
 pub(super) struct AlarmActions(Job);
 
-/// One URL of an alarm, for the state that began at `since`.
+/// One action URL of an alarm, for the alarm state that began at `since`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     alarm: String,
@@ -80,14 +80,14 @@ impl Worker for AlarmActions {
     }
 }
 
-/// It leaves out the URL, which may hold a secret.
+/// Omits the URL, which may contain a secret.
 impl fmt::Display for Key {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.alarm)
     }
 }
 
-/// The URLs that these alarms have to notify now.
+/// Returns the URL actions of these alarms that are due now.
 fn due<'a>(state: &State, alarms: impl IntoIterator<Item = &'a Alarm>, now: Timestamp) -> Vec<Key> {
     let mut keys = Vec::new();
     let muted = std::cell::LazyCell::new(|| state.cloudwatch().muted(now));
@@ -105,7 +105,8 @@ fn due<'a>(state: &State, alarms: impl IntoIterator<Item = &'a Alarm>, now: Time
     keys
 }
 
-/// As CloudWatch tells EventBridge. Source: CloudWatch user guide, "Alarm events and EventBridge".
+/// Returns the alarm's state change in the JSON that CloudWatch sends to EventBridge. Source: CloudWatch user guide,
+/// "Alarm events and EventBridge".
 fn event(view: &State, alarm: &Alarm, since: Timestamp) -> String {
     let (scope, standing) = (view.scope(), &alarm.standing);
     let history = view.cloudwatch().history();

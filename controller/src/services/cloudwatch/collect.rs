@@ -1,4 +1,4 @@
-//! The metrics of ECS and of load balancers, minute by minute: the leader looks, and tells all controllers.
+//! Collects the metrics of ECS and load balancers. The leader aggregates each minute and sends it to all controllers.
 
 use std::time::Duration;
 
@@ -30,12 +30,12 @@ mod rules;
 mod service_connect;
 mod usage;
 
-/// How often it is looked. Agents say what tasks use as often.
+/// The sampling interval. Agents report task usage at the same interval.
 const PERIOD: Duration = Duration::from_secs(5);
-/// How long another controller may take to keep a minute.
+/// The timeout for another controller to store a batch of metrics.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the leader has seen since the last minute ended.
+/// The samples and counters that the leader has collected since the last minute ended.
 #[derive(Default)]
 pub(crate) struct Seen {
     current: Minute,
@@ -84,7 +84,8 @@ impl Worker for Collector {
     }
 }
 
-/// Has every controller keep minutes. One that does not answer asks for them later.
+/// Stores metrics on every controller. One that does not respond fetches them later. Returns the number of points
+/// dropped locally.
 pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::StoreMetricsRequest) -> usize {
     let batches = batches(request);
     let mut left_out = 0;
@@ -109,7 +110,7 @@ pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::S
     left_out
 }
 
-/// A minute of a large fleet does not fit into one message between controllers.
+/// Splits a request into batches, because a minute of metrics of a large fleet does not fit into one peer message.
 fn batches(request: peer::StoreMetricsRequest) -> Vec<peer::StoreMetricsRequest> {
     let (mut batches, mut points, mut bytes) = (Vec::new(), Vec::new(), 0);
     for point in request.points {
@@ -127,7 +128,7 @@ fn batches(request: peer::StoreMetricsRequest) -> Vec<peer::StoreMetricsRequest>
 // === impl Seen ===
 
 impl Seen {
-    /// The metrics of the minute before this one, once it has ended.
+    /// Returns the data points of the previous minute if `now` starts a new one, otherwise `None`.
     pub(crate) fn end(
         &mut self,
         now: u32,

@@ -1,4 +1,4 @@
-//! Dashboards: the handlers.
+//! The handlers of CloudWatch dashboards.
 
 use berth_model::cloudwatch::validate::dashboard;
 use berth_proto::cloudwatch::v1 as pb;

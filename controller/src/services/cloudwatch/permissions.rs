@@ -1,4 +1,4 @@
-//! What each operation of CloudWatch needs of its caller.
+//! The IAM permissions that each CloudWatch operation requires.
 
 use berth_model::cloudwatch::dashboard;
 use berth_model::cloudwatch::validate::alarm::tags_of;

@@ -13,7 +13,7 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{At, Context, Everything, Group, once, row};
 
-/// How often alarms are looked at. Their figures are those of whole minutes.
+/// The interval at which alarms are evaluated. Their data points cover whole minutes.
 const ALARM_RESYNC: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -13,14 +13,14 @@ use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
 use crate::store::metrics::{forward, minute};
 
 const PERIOD: Duration = Duration::from_secs(5);
-/// How long after its end a minute has been stored.
+/// The delay after the end of a minute by which its metrics have been stored.
 const LATE: Duration = Duration::from_secs(15);
-/// Older minutes are not sent after an outage.
+/// The maximum number of missed minutes that are sent after an outage.
 const BACKLOG_MINUTES: u32 = 60;
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The job that sends metrics to the Prometheus remote-write endpoint.
 pub(super) struct RemoteWrite {
     job: Job,
     /// The first minute that has not been sent.

@@ -1,4 +1,4 @@
-//! Deployment configurations: the handlers.
+//! The handlers of CodeDeploy deployment configurations.
 
 use berth_model::codedeploy::validate::config;
 use berth_proto::codedeploy::v1 as pb;

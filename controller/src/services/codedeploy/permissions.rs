@@ -1,4 +1,4 @@
-//! What each operation of CodeDeploy needs of its caller.
+//! The IAM permissions that each CodeDeploy operation requires.
 
 use berth_model::codedeploy::validate::{self, deployment};
 use berth_model::state::State;
@@ -122,7 +122,8 @@ fn batches(operations: &mut Operations) {
     });
 }
 
-/// A group lets its users deploy to a service. The service role has no effect, so the caller must hold that right.
+/// Requires `ecs:UpdateService` on a deployment group's services. The group's service role has no effect, so the caller
+/// needs the permission.
 fn controls(services: &[pb::EcsService], needs: &mut Needs<'_>) {
     for one in services {
         needs.also(

@@ -1,4 +1,4 @@
-//! Instance types and images: what the machine drivers offer, as messages of EC2.
+//! Renders the instance types and images that the machine drivers offer as EC2 messages.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use super::select::{Asked, Listed, select, text_of};
 
 const ROOT_DEVICE: &str = "/dev/xvda";
 
-/// Lists the drivers' shapes and mapped types. Any other EC2 type can be asked for by name, and has its nominal size.
+/// Lists the drivers' shapes and mapped instance types. Any other EC2 type can be requested by name, and has its
+/// nominal size.
 pub(super) fn instance_types(
     request: &pb::DescribeInstanceTypesRequest,
     drivers: &Drivers,
@@ -54,7 +55,7 @@ pub(super) fn images(
         public: Some(true),
         ..self::image(one.id(), one.name, one.owner(), one.architecture())
     });
-    // Configurations name AMIs of AWS by their ids, and Terraform reads them.
+    // Existing configurations name AWS's AMIs by id, and Terraform looks them up, so return a stand-in for each.
     let is_copied = |id: &&String| {
         image::is_id(id) && !image::is_own(id) && image::optimized().all(|one| one.id() != **id)
     };
@@ -83,7 +84,8 @@ pub(super) fn images(
     Ok(pb::DescribeImagesResponse { images, next_token })
 }
 
-/// Terraform reads the nested structures without checking that they are there, so none is left out.
+/// Describes an instance type. Every nested structure is filled in, because Terraform reads them without checking for
+/// presence.
 fn instance_type(name: &str, drivers: &Drivers) -> Option<pb::InstanceTypeInfo> {
     let mut by_default = Vec::from_iter(drivers.values());
     by_default.sort_by_key(|driver| !driver.is_default);

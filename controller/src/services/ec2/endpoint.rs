@@ -1,4 +1,4 @@
-//! VPC endpoints, their services and their prefix lists: the handlers and their messages.
+//! The handlers and messages of VPC endpoints, endpoint services and prefix lists.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use super::select::{page, select};
 use super::vpc::{edits, named};
 use crate::api::handlers::{Answer, Handlers};
 
-/// The services that are listed unasked. Any other can be named.
+/// The endpoint services that are listed by default. Any other can be requested by name.
 const SERVICES: &str = "autoscaling dynamodb ec2 ec2messages ecr.api ecr.dkr ecs ecs-agent ecs-telemetry \
     elasticloadbalancing events kms logs monitoring s3 secretsmanager servicediscovery sns ssm ssmmessages sts";
 
@@ -129,7 +129,7 @@ fn endpoint(endpoint: &Resource<Endpoint>, catalog: &Catalog<'_>) -> pb::VpcEndp
     }
 }
 
-/// One for each type of endpoint that the service has.
+/// Returns one `ServiceDetail` for each endpoint type that the service supports.
 fn details(service: &str, catalog: &Catalog<'_>) -> Vec<pb::ServiceDetail> {
     let (name, region) = (service_name(service, catalog.view), &catalog.view.scope().region);
     let detail = |kind: &str| pb::ServiceDetail {

@@ -1,4 +1,4 @@
-//! Key pairs: the handlers and their messages.
+//! The handlers and messages of EC2 key pairs.
 
 use berth_model::core::error::Exception;
 use berth_model::ec2::validate::vpc::key_pair;

@@ -19,7 +19,7 @@ use super::render::tags;
 use super::select::{Asked, Listed, select, text_of};
 use crate::api::handlers::{Answer, Done, Handlers};
 
-/// A page of the largest versions stays below gRPC's default limit of 4 MiB.
+/// The maximum page size. It keeps a page of the largest versions below gRPC's default message limit of 4 MiB.
 const VERSIONS_PER_PAGE: i32 = 50;
 
 impl LaunchTemplates for Handlers {
@@ -135,7 +135,7 @@ impl LaunchTemplates for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// The value of a parameter that an `ImageId` names.
+    /// Returns the value of the SSM parameter that an `ImageId` refers to.
     fn image_parameter(&self, reference: &str, view: &State) -> Result<String, ApiError> {
         let found = parameter::select(reference, view).ok();
         let Some((known, version, _)) = found.filter(|(_, version, _)| version.kind == ParameterType::String)
@@ -149,7 +149,7 @@ impl Handlers {
     }
 }
 
-/// The versions that a request selects, before its filters.
+/// Returns the launch template versions that a request selects, before its filters are applied.
 fn versions<'a>(
     request: &pb::DescribeLaunchTemplateVersionsRequest,
     view: &'a State,
@@ -238,7 +238,7 @@ impl Listed for pb::LaunchTemplateVersion {
         self.launch_template_id()
     }
 
-    /// Newest first.
+    /// Returns a sort key that lists the newest version first.
     fn place(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{}-{:010}", self.id(), i64::from(u32::MAX) - self.version_number()))
     }

@@ -1,4 +1,4 @@
-//! What each operation of EC2 needs of its caller.
+//! The IAM permissions that each EC2 operation requires.
 
 use berth_model::ec2::image;
 use berth_model::ec2::validate::permission::known;
@@ -66,7 +66,7 @@ pub(super) fn declare(operations: &mut Operations) {
             match (view.launch_templates().by_id(id), Spec::type_of(id)) {
                 (Some(_), _) => launch_template(Some(id), None, view),
                 (None, Some(kind)) => vpc::resource(kind, id, view),
-                // The tags of a rule belong to whoever may tag its group.
+                // Tagging a security group rule is authorised against its group.
                 (None, None) => security_group(group_of(id, view).as_ref(), view),
             }
         });
@@ -95,7 +95,8 @@ fn launch_templates(operations: &mut Operations) {
     );
 }
 
-/// User data runs as root on the machines of every group that follows the template.
+/// Adds the permissions for launch template data. It counts as host access, because user data runs as root on every
+/// machine launched from the template.
 fn contents(data: Option<&pb::LaunchTemplateData>, needs: &mut Needs<'_>) {
     needs.key("berth:host-access", true);
     let reference = data.and_then(|data| data.image_id().strip_prefix(image::ALIAS));
@@ -104,7 +105,7 @@ fn contents(data: Option<&pb::LaunchTemplateData>, needs: &mut Needs<'_>) {
     }
 }
 
-/// The id in its ARN is `*` if it does not exist.
+/// Returns the IAM resource of a launch template. The id in its ARN is `*` if the template does not exist.
 fn launch_template(id: Option<&str>, name: Option<&str>, view: &State) -> Resource {
     let found = find(id, name, view).ok();
     let id = found.map_or("*", |template| &template.id);

@@ -1,4 +1,4 @@
-//! The resources of EC2 as messages. Zones have their names of the EC2 API, such as `us-east-1a`.
+//! Renders EC2 resources as API messages. Zones use their EC2 names, such as `us-east-1a`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +20,14 @@ pub(super) mod group;
 pub(super) mod route;
 pub(super) mod vpc;
 
-/// Those of the tasks that have an address.
+/// Returns the network interfaces of all tasks that have an IP address and have not stopped.
 pub(super) fn network_interfaces(catalog: &Catalog<'_>) -> Vec<pb::NetworkInterface> {
     let tasks = catalog.view.tasks().filter(|task| !task.is_stopped());
     tasks.filter_map(|task| network_interface(catalog, task)).collect()
 }
 
-/// A group that a task or an endpoint names. One from elsewhere has no other name.
+/// Returns the id and name of a security group that a task or an endpoint refers to. For an unknown group, both are
+/// `given`.
 pub(super) fn group_identifier(given: &str, view: &State) -> pb::GroupIdentifier {
     match view.group_or_default(given) {
         Some(group) => pb::GroupIdentifier { group_id: text(&group.id), group_name: text(&group.name) },
@@ -56,7 +57,8 @@ fn network_interface(catalog: &Catalog<'_>, task: &Task) -> Option<pb::NetworkIn
             private_dns_name: Some(host_name(address)),
             primary: Some(true),
         }],
-        // Who is not a task of the deployment reaches one at the same address, if he reaches it.
+        // A Fargate task's public IP equals its private IP: outside clients that can reach the task use the same
+        // address.
         association: fargate::is_one(task).then(|| pb::Association {
             public_ip: Some(address.to_string()),
             public_dns_name: Some(host_name(address)),
@@ -65,7 +67,7 @@ fn network_interface(catalog: &Catalog<'_>, task: &Task) -> Option<pb::NetworkIn
     })
 }
 
-/// The machines of groups and the other hosts, each a reservation of its own.
+/// Returns the machines of Auto Scaling groups and all other hosts as EC2 instances, one per reservation.
 pub(super) fn reservations(catalog: &Catalog<'_>) -> Vec<pb::Reservation> {
     let view = catalog.view;
     let reservation = |id: &str, instance: pb::Instance| pb::Reservation {
@@ -124,7 +126,7 @@ fn machine(machine: &Machine, catalog: &Catalog<'_>) -> pb::Instance {
 }
 
 fn instance(instance: &ContainerInstance, catalog: &Catalog<'_>) -> pb::Instance {
-    // One whose agent told no name has its own id in ECS's answers, too.
+    // If the agent reported no EC2 instance id, use the container instance id, as ECS responses do.
     let name = instance.spec.ec2_instance_id.clone().unwrap_or_else(|| instance.id.to_string());
     let zone = instance.zone();
     let (code, state) = if instance.connected { (16, "running") } else { (80, "stopped") };
@@ -148,7 +150,7 @@ fn instance(instance: &ContainerInstance, catalog: &Catalog<'_>) -> pb::Instance
     }
 }
 
-/// Every tag that EC2 tells.
+/// Returns the tags of all EC2 resources, for `DescribeTags`.
 pub(super) fn tag_descriptions(catalog: &Catalog<'_>) -> Vec<pb::TagDescription> {
     let view = catalog.view;
     let of_vpcs = catalog.resources().map(|it| (it.spec.resource_type(), it.id.clone(), tags(&it.tags)));
@@ -177,7 +179,7 @@ pub(super) fn tag_descriptions(catalog: &Catalog<'_>) -> Vec<pb::TagDescription>
     all.flat_map(describe).collect()
 }
 
-/// Tags as EC2 answers.
+/// Converts tags to EC2 messages.
 pub(super) fn tags(tags: &BTreeMap<String, String>) -> Vec<pb::Tag> {
     tags.iter().map(|(key, value)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) }).collect()
 }

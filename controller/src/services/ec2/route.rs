@@ -1,4 +1,4 @@
-//! Route tables, gateways and elastic IP addresses: the handlers.
+//! The handlers of route tables, gateways and elastic IP addresses.
 
 use berth_model::ec2::validate::vpc::{gateway, route};
 use berth_model::ec2::vpc::Address;

@@ -1,4 +1,4 @@
-//! Security groups, made and changed as in EC2: the handlers.
+//! The EC2 handlers that create and change security groups.
 
 use berth_model::ec2::security_group::Direction;
 use berth_model::ec2::validate::permission as validate;

@@ -1,4 +1,4 @@
-//! What of a list was asked for: by id, by filters, and page by page.
+//! Selects the results of EC2 `Describe` operations: by id, by filters, and by page.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 mod filter;
 pub(super) mod vpc;
 
-/// The filters and the page of a request, and optionally its ids.
+/// Builds an `Asked` from a request's filters and paging fields, and optionally its ids.
 macro_rules! page {
     ($request:ident) => {
         page!($request, &[])
@@ -25,13 +25,13 @@ macro_rules! page {
 }
 pub(super) use page;
 
-/// Source: EC2 API, `Filter.Values`.
+/// The maximum number of values in a filter. Source: EC2 API, `Filter.Values`.
 const VALUES: usize = 200;
-/// Of one value.
+/// The maximum length of one filter value.
 const VALUE_BYTES: usize = 1_024;
 const PAGE: i32 = 1_000;
 
-/// What a request says of it.
+/// The ids, filters and paging parameters of a `Describe` request.
 #[derive(Default)]
 pub(super) struct Asked<'a> {
     pub(super) ids: &'a [String],
@@ -40,38 +40,38 @@ pub(super) struct Asked<'a> {
     pub(super) next_token: Option<&'a str>,
 }
 
-/// Something that is listed.
+/// A resource message that `Describe` operations can filter and paginate.
 pub(super) trait Listed: Default {
-    /// How it is refused that there is none of an id.
+    /// The exception for an unknown id, and the resource's name in the error message.
     const MISSING: (Exception, &'static str);
 
     fn id(&self) -> &str;
 
-    /// By what it stands in a list: pages go on behind it.
+    /// Returns the item's sort key, which is also the pagination token.
     fn place(&self) -> Cow<'_, str> {
         Cow::Borrowed(self.id())
     }
 
-    /// What filters by tags look at.
+    /// Returns the tags that tag filters match against.
     fn tags(&self) -> &[pb::Tag] {
         &[]
     }
 
-    /// The values that a filter compares; `None` when there is no such filter.
+    /// Returns the values that the named filter is compared with, or `None` if there is no such filter.
     fn values(&self, filter: &str) -> Option<Vec<&str>>;
 
-    /// The same for a filter that compares a number.
+    /// Returns the value that the named numeric filter is compared with, or `None` if there is no such filter.
     fn number(&self, _filter: &str) -> Option<i64> {
         None
     }
 
-    /// The same for a filter that compares several numbers.
+    /// Returns all values that the named numeric filter is compared with, or `None` if there is no such filter.
     fn numbers(&self, filter: &str) -> Option<Vec<i64>> {
         self.number(filter).map(|number| vec![number])
     }
 }
 
-/// Those that were asked for, by id, and where to go on.
+/// Returns one sorted page of the items that match the request's ids and filters, and the token of the next page.
 pub(super) fn select<T: Listed>(
     mut all: Vec<T>,
     asked: &Asked<'_>,
@@ -104,7 +104,7 @@ pub(super) fn select<T: Listed>(
     Ok((all, next_token))
 }
 
-/// Groups by their names, all of which have to be there.
+/// Returns the security groups with these names, or all if `names` is empty. An unknown name is an error.
 pub(super) fn named(
     groups: Vec<pb::SecurityGroup>,
     names: &[String],
@@ -218,7 +218,7 @@ impl Listed for pb::SecurityGroupRule {
     }
 }
 
-/// Each has one instance.
+/// Each reservation has exactly one instance.
 impl Listed for pb::Reservation {
     const MISSING: (Exception, &'static str) = (Exception::InstanceNotFound, "instance ID");
 
@@ -226,7 +226,7 @@ impl Listed for pb::Reservation {
         self.instances.first().map_or("", pb::Instance::instance_id)
     }
 
-    /// Several agents on a host have its name.
+    /// Includes the reservation id, because several agents on one host share an instance id.
     fn place(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{} {}", self.id(), self.reservation_id()))
     }
@@ -291,7 +291,7 @@ impl Listed for pb::NetworkInterface {
             "vpc-id" => self.vpc_id(),
             "availability-zone" => self.availability_zone(),
             "description" => self.description(),
-            // Whoever is attached has the same owner.
+            // The attached instance always has the same owner as the interface.
             "owner-id" | "attachment.instance-owner-id" => self.owner_id(),
             "status" => self.status(),
             "mac-address" => self.mac_address(),

@@ -1,4 +1,4 @@
-//! Tags as EC2 has them: the handlers. Those of hosts are listed here, and set with the operations of ECS.
+//! The handlers of EC2 tags. The tags of hosts are listed here, but set through the ECS API.
 
 use berth_model::ec2::validate::tag::{Edit, edit};
 use berth_proto::ec2::v1 as pb;

@@ -1,4 +1,4 @@
-//! VPCs, subnets and network ACLs: the handlers, and what the handlers of all VPC resources share.
+//! The handlers of VPCs, subnets and network ACLs, and code that the handlers of all VPC resources share.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::render::vpc as render;
 use super::select::{page, select};
 use crate::api::handlers::{Answer, Handlers, InCluster};
 
-/// Defines handlers whose response says only that they succeeded.
+/// Defines handlers whose response only reports success.
 macro_rules! edits {
     ($($name:ident($request:ident) = $validate:expr;)+) => {
         $(async fn $name(&self, request: Request<pb::$request>) -> Answer<pb::DoneResponse> {
@@ -26,7 +26,7 @@ macro_rules! edits {
 }
 pub(super) use edits;
 
-/// The resources with these ids, or all if there are none.
+/// Returns the resources with these ids, or all resources if `ids` is empty.
 pub(super) fn named<T: Kind>(ids: &[String], catalog: &Catalog<'_>) -> Result<Vec<Resource<T>>, ApiError> {
     if ids.is_empty() {
         return Ok(catalog.all());
@@ -168,12 +168,12 @@ impl Vpcs for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// The range of the default VPC.
+    /// Returns the CIDR block of the default VPC.
     pub(super) fn task_range(&self) -> Cidr {
         self.shared().parts.addressing.range
     }
 
-    /// As [`Self::read`], with the resources of the default VPC.
+    /// Serves a read like [`Self::read`], with a catalog that includes the resources of the default VPC.
     pub(super) async fn read_vpc<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,
@@ -182,7 +182,7 @@ impl Handlers {
         self.read(request, |request, view| answer(request, &self.vpc_catalog(view))).await
     }
 
-    /// As [`Self::decide`], with the resources of the default VPC.
+    /// Serves a write like [`Self::decide`], with a catalog that includes the resources of the default VPC.
     pub(super) async fn edit_vpc<Q: InCluster<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,

@@ -1,4 +1,5 @@
-//! Manifests and layers, between the state and the blob store. Callers authorise their requests themselves.
+//! Reads manifests and layers, combining the state with the blob store. Callers must authorise their requests
+//! themselves.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::store::blobs::{self, ByteStream, Stored};
 
 mod cache;
 
-/// Reads and writes the content of repositories. Clones are the same.
+/// Reads and writes the content of repositories. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Content(pub(super) Arc<Shared>);
 
@@ -39,12 +40,12 @@ pub(crate) fn digest_of(algorithm: Algorithm, bytes: &[u8]) -> Digest {
     Digest::new(algorithm, ring::digest::digest(function, bytes).as_ref())
 }
 
-/// A body that is already in memory.
+/// Wraps in-memory bytes as a stream.
 pub(super) fn whole(bytes: Bytes) -> ByteStream {
     futures::stream::iter([Ok(bytes)]).boxed()
 }
 
-/// The exception for an error of the blob store.
+/// Converts a blob store error to an API error.
 pub(crate) fn blob_error(error: blobs::Error) -> Error {
     let (exception, message) = match error {
         blobs::Error::UnknownUpload => (
@@ -81,7 +82,7 @@ pub(crate) fn blob_error(error: blobs::Error) -> Error {
     ApiError::new(exception, message).into()
 }
 
-/// Whether an error is this exception of ECR.
+/// Returns whether `error` is the ECR exception `expected`.
 pub(super) fn is(error: &Error, expected: EcrError) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.exception == expected.into())
 }
@@ -99,7 +100,7 @@ impl Content {
         Self(Arc::clone(handlers.shared()))
     }
 
-    /// A manifest, also that of a deleted image which a task or a rollback still needs.
+    /// Returns an image's manifest. Also finds a deleted image that a task or a rollback still needs.
     pub(crate) async fn manifest(
         &self,
         region: &Chosen,
@@ -112,7 +113,7 @@ impl Content {
         self.read_manifest(digest, image).await
     }
 
-    /// The manifest of an image.
+    /// Reads an image's manifest from the blob store.
     pub(super) async fn read_manifest(&self, digest: &Digest, image: &ecr::Image) -> Result<Manifest, Error> {
         let blob = Stored { digest: digest.clone(), size: image.manifest.size };
         let chunks = self.read(&blob, 0..blob.size).await?.try_collect::<Vec<Bytes>>().await;
@@ -125,7 +126,7 @@ impl Content {
         })
     }
 
-    /// The size of a layer, and its bytes from an offset on.
+    /// Returns the size of a layer, and its bytes starting at an offset.
     pub(crate) async fn blob(
         &self,
         region: &Chosen,
@@ -137,7 +138,8 @@ impl Content {
         Ok((blob.size, self.read(&blob, from.min(blob.size)..blob.size).await?))
     }
 
-    /// A layer of a repository. A layer of a cached image is first fetched from the upstream registry if need be.
+    /// Finds a layer in a repository. A layer of a cached image is first fetched from the upstream registry if
+    /// necessary.
     pub(crate) async fn layer(
         &self,
         region: &Chosen,
@@ -149,7 +151,7 @@ impl Content {
         Ok(Stored { digest: digest.clone(), size })
     }
 
-    /// A part of a blob.
+    /// Streams a byte range of a blob.
     pub(crate) async fn read(&self, blob: &Stored, range: std::ops::Range<u64>) -> Result<ByteStream, Error> {
         if range.is_empty() {
             return Ok(futures::stream::empty().boxed());

@@ -14,10 +14,10 @@ use super::content::{self, Content, Error, blob_error, digest_of, whole};
 use super::layers::open;
 use crate::api::handlers::{Answer, Handlers};
 
-/// The manifests in one response.
+/// The maximum total size of the manifests in one response.
 const RESPONSE_BYTES: usize = 4 * MANIFEST_BYTES;
 
-/// PutImage.
+/// Serves `PutImage`.
 pub(super) async fn put(
     handlers: &Handlers,
     request: Request<pb::PutImageRequest>,
@@ -25,7 +25,7 @@ pub(super) async fn put(
     let (content, region, request) = open(handlers, request);
     let view = content.view(&region).await?;
     let (put, exists) = admit(&request, &view).map_err(Error::from)?;
-    // Also if the image exists, since the manifest may have been lost.
+    // Store the manifest even if the image exists, because its blob may have been lost.
     let bytes = whole(request.image_manifest().to_owned().into());
     content.0.parts.blobs.put(bytes, Some(&put.digest)).await.map_err(blob_error)?;
     if exists {
@@ -48,7 +48,7 @@ pub(super) async fn put(
     Ok(Response::new(pb::PutImageResponse { image: Some(image) }))
 }
 
-/// BatchGetImage. Manifests are never converted, so `acceptedMediaTypes` has no effect.
+/// Serves `BatchGetImage`. Manifests are never converted, so `acceptedMediaTypes` has no effect.
 pub(super) async fn get(
     handlers: &Handlers,
     request: Request<pb::BatchGetImageRequest>,
@@ -82,7 +82,7 @@ pub(super) async fn get(
     Ok(Response::new(response))
 }
 
-/// The command for a request, and whether the repository has that image and tag already.
+/// Validates a `PutImage` request. Returns its command, and whether the repository already has that image and tag.
 fn admit(request: &pb::PutImageRequest, view: &State) -> Result<(PutImage, bool), ApiError> {
     let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
     request.image_tag.as_deref().map(name::check_tag).transpose()?;

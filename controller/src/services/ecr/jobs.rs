@@ -1,4 +1,4 @@
-//! The background work of the registry. It keeps no progress.
+//! The background jobs of the registry. They store no progress between runs.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Worker for Collector {
 
     fn settings(&self) -> Settings {
         let interval = self.0.0.parts.blobs.grace().clamp(RETRY_INTERVAL, COLLECT_INTERVAL);
-        // It is never urgent, and must leave threads for the planners.
+        // Image expiry is never urgent, and must leave threads for the planners.
         Settings { concurrency: 2, ..Settings::new("image-expiry", interval) }
     }
 

@@ -15,12 +15,13 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
 use crate::store::blobs::{self, Stored, UploadId};
 
-/// Reads the id of an upload.
+/// Parses the id of a layer upload.
 pub(crate) fn upload_id(text: &str) -> Result<UploadId, Error> {
     text.parse().map_err(|_| blob_error(blobs::Error::UnknownUpload))
 }
 
-/// BatchCheckLayerAvailability. A layer whose bytes are lost is unavailable, so that the next push restores it.
+/// Serves `BatchCheckLayerAvailability`. A layer whose bytes are lost is reported as unavailable, so that the next push
+/// restores it.
 pub(super) async fn check(
     handlers: &Handlers,
     request: Request<pb::BatchCheckLayerAvailabilityRequest>,
@@ -41,7 +42,7 @@ pub(super) async fn check(
     Ok(response)
 }
 
-/// InitiateLayerUpload, or a mount from another repository.
+/// Serves `InitiateLayerUpload`, which can also mount a layer from another repository.
 pub(super) async fn initiate(
     handlers: &Handlers,
     request: Request<pb::InitiateLayerUploadRequest>,
@@ -58,7 +59,7 @@ pub(super) async fn initiate(
     }))
 }
 
-/// UploadLayerPart.
+/// Serves `UploadLayerPart`.
 pub(super) async fn upload(
     handlers: &Handlers,
     request: Request<pb::UploadLayerPartRequest>,
@@ -81,7 +82,7 @@ pub(super) async fn upload(
     }))
 }
 
-/// CompleteLayerUpload. It succeeds for a layer that exists, which repairs a damaged copy.
+/// Serves `CompleteLayerUpload`. It also succeeds for an existing layer, which repairs a damaged copy.
 pub(super) async fn complete(
     handlers: &Handlers,
     request: Request<pb::CompleteLayerUploadRequest>,
@@ -107,7 +108,7 @@ pub(super) async fn complete(
     }))
 }
 
-/// GetDownloadUrlForLayer. A layer of a cached image is fetched when the URL is used.
+/// Serves `GetDownloadUrlForLayer`. A layer of a cached image is fetched when the URL is used.
 pub(super) async fn download_url(
     handlers: &Handlers,
     request: Request<pb::GetDownloadUrlForLayerRequest>,
@@ -127,12 +128,13 @@ pub(super) async fn download_url(
     answer.await
 }
 
-/// What a handler needs that does I/O between reading the state and changing it.
+/// Returns the content store, the region and the request message, for a handler that does I/O between reading and
+/// changing the state.
 pub(super) fn open<Q>(handlers: &Handlers, request: Request<Q>) -> (Content, Chosen, Q) {
     (Content::of(handlers), Chosen(Chosen::of(request.extensions()).cloned()), request.into_inner())
 }
 
-/// The current state, and the ARN of the repository, which owns its uploads.
+/// Returns the current view and the repository's ARN, which identifies the owner of its uploads.
 async fn owner(
     content: &Content,
     region: &Chosen,
@@ -144,7 +146,7 @@ async fn owner(
     Ok((view, arn))
 }
 
-/// Returns false if the other repository does not have the layer.
+/// Mounts a layer from another repository. Returns false if that repository does not have the layer.
 async fn mount(
     content: &Content,
     view: &RegionView,

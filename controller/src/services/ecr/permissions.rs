@@ -1,4 +1,4 @@
-//! What each operation of ECR needs of its caller.
+//! The IAM permissions that each ECR operation requires.
 
 use berth_model::ecr::Reference;
 use berth_model::ecr::validate::{image, repository};
@@ -82,7 +82,7 @@ pub(super) fn declare(operations: &mut Operations) {
         on_arn(request.resource_arn(), needs);
     });
     declare!(operations, ListTagsForResourceRequest, |request, needs| on_arn(request.resource_arn(), needs));
-    // The controllers send the secret to a host that the caller chooses.
+    // The caller must be allowed to read the secret, because the controllers send it to a host that the caller chooses.
     declare!(
         operations,
         CreatePullThroughCacheRuleRequest | UpdatePullThroughCacheRuleRequest,
@@ -111,7 +111,7 @@ fn on_arn(arn: &str, needs: &mut Needs<'_>) {
     }
 }
 
-/// Whether the request would add an image to the pull-through cache that no cached index lists.
+/// Returns whether the request would import an image into the pull-through cache that no cached index lists.
 fn imports(request: &pb::BatchGetImageRequest, view: &State) -> bool {
     if view.ecr().cache_rule(request.repository_name()).is_none() {
         return false;

@@ -1,7 +1,8 @@
 //! Registry passwords and download tokens.
 //!
-//! Neither is stored. Each is sealed for its own purpose, so a password in Docker's configuration cannot call the rest of
-//! the API. A password acts for its creator, and ends with the key, session or task that created it.
+//! Neither is stored. Each is sealed for one purpose, so a password in Docker's configuration cannot call the rest of
+//! the API. A password acts on behalf of its creator, and becomes invalid with the key, session or task that created
+//! it.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ struct Password {
     region: Option<Region>,
 }
 
-/// The right to download one layer.
+/// The content of a download token, which allows downloading one layer.
 #[derive(Serialize, Deserialize)]
 struct Download {
     repository: String,
@@ -56,7 +57,8 @@ struct Download {
     until: Timestamp,
 }
 
-/// GetAuthorizationToken: for the registry of `--registry` if there is one, and otherwise for the built-in registry.
+/// Serves `GetAuthorizationToken`, for the registry of `--registry` if there is one, and otherwise for the built-in
+/// registry.
 pub(super) async fn issue(
     handlers: &Handlers,
     request: Request<pb::GetAuthorizationTokenRequest>,
@@ -87,14 +89,14 @@ pub(super) async fn issue(
     answer.await
 }
 
-/// Who a password acts for, and in which region.
+/// Unseals a registry password, and returns its principal and its region.
 pub(crate) fn open_password(shared: &Shared, password: &str) -> Result<(Principal, Chosen), Error> {
     let opened: Option<Password> = open(shared, PASSWORD_SUBJECT, password);
     let Password { claims, region } = opened.ok_or_else(|| Unauthenticated::UnknownKey(USER.to_owned()))?;
     Ok((shared.authenticator.holder(claims)?, Chosen(region)))
 }
 
-/// A URL from which anyone can download a layer for an hour.
+/// Returns a URL from which anyone can download a layer for an hour.
 pub(super) fn download_url(shared: &Shared, region: &Chosen, repository: &str, digest: &Digest) -> String {
     let download = Download {
         repository: repository.to_owned(),
@@ -109,7 +111,7 @@ pub(super) fn download_url(shared: &Shared, region: &Chosen, repository: &str, d
     )
 }
 
-/// The region in which the token of such a URL allows the download of this layer.
+/// Verifies a download token for this layer. Returns the token's region, or `None` if it is invalid or has expired.
 pub(crate) fn open_download(
     shared: &Shared,
     token: &str,
@@ -122,7 +124,7 @@ pub(crate) fn open_download(
     is_valid.then_some(Chosen(download.region))
 }
 
-/// The credentials in a secret.
+/// Reads registry credentials from a Secrets Manager secret.
 pub(super) fn credentials(shared: &Shared, secret: &str, view: &State) -> Result<Credentials, ApiError> {
     let request = GetSecretValueRequest { secret_id: Some(secret.to_owned()), ..Default::default() };
     serde_json::from_str(shared.secret(&request, view)?.secret_string()).map_err(|_| {
@@ -133,7 +135,7 @@ pub(super) fn credentials(shared: &Shared, secret: &str, view: &State) -> Result
     })
 }
 
-/// A host without a port is a load balancer on port 443.
+/// Returns the registry's base URL. A host without a port is assumed to be a load balancer with HTTPS on port 443.
 fn endpoint(shared: &Shared) -> String {
     let host = &shared.parts.registry_host;
     let is_secure = shared.parts.aws_tls || !host.contains(':');

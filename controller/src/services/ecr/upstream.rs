@@ -25,20 +25,20 @@ use crate::region::Chosen;
 use crate::store::blobs::ByteStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A layer may take any time, as long as bytes keep coming.
+/// The timeout of each read. A layer download may take any time, as long as bytes keep arriving.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// For the whole response with a manifest or a token.
+/// The timeout for a complete manifest or token response.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(15);
 const TOKEN_BYTES: usize = 64 << 10;
 
-/// An upstream registry.
+/// A client of one upstream registry.
 pub(super) struct Upstream {
     client: Client,
     origin: String,
     credentials: Option<Credentials>,
 }
 
-/// Why an upstream registry did not deliver.
+/// The reason why a request to an upstream registry failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("it was not found")]
@@ -57,7 +57,7 @@ struct Token {
     access_token: Option<String>,
 }
 
-/// ValidatePullThroughCacheRule: logs in to the upstream registry.
+/// Serves `ValidatePullThroughCacheRule` by logging in to the upstream registry.
 pub(super) async fn validate(
     handlers: &Handlers,
     request: Request<pb::ValidatePullThroughCacheRuleRequest>,
@@ -106,7 +106,7 @@ impl Upstream {
         })
     }
 
-    /// The media type and the bytes of a manifest.
+    /// Fetches a manifest, and returns its media type and its bytes.
     pub(super) async fn manifest(
         &self,
         name: &str,
@@ -118,7 +118,7 @@ impl Upstream {
         Ok((media_type, read(response, MANIFEST_BYTES).await?))
     }
 
-    /// The bytes of a layer. The stream fails if there are more than `size`.
+    /// Streams the bytes of a layer. The stream fails if there are more than `size`.
     pub(super) async fn layer(&self, name: &str, digest: &Digest, size: u64) -> Result<ByteStream, Failure> {
         let response = self.get(&format!("{name}/blobs/{digest}"), Some(name), None).await?;
         let mut left = size;
@@ -132,7 +132,8 @@ impl Upstream {
         Ok(bounded.boxed())
     }
 
-    /// Gets a path below `/v2/`, and answers an authentication challenge once.
+    /// Sends a GET request for a path below `/v2/`, and retries once with credentials after an authentication
+    /// challenge.
     async fn get(
         &self,
         path: &str,
@@ -185,7 +186,7 @@ impl Upstream {
 }
 
 impl From<reqwest::Error> for Failure {
-    /// The URL is left out, because a redirect may have put a signature into it.
+    /// Omits the URL, because a redirect may have added a signature to it.
     fn from(error: reqwest::Error) -> Self {
         Self::Invalid(chain(&error.without_url()).to_string())
     }

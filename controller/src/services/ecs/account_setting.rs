@@ -1,4 +1,4 @@
-//! Account settings: the handlers.
+//! The handlers of ECS account settings.
 
 use berth_model::ecs::validate::account_setting as validate;
 use berth_proto::ecs::v1 as pb;

@@ -1,4 +1,4 @@
-//! Capacity providers: the handlers.
+//! The handlers of ECS capacity providers.
 
 use berth_model::ecs::validate::capacity_provider as validate;
 use berth_proto::ecs::v1 as pb;

@@ -1,4 +1,4 @@
-//! Clusters: the handlers.
+//! The handlers of ECS clusters.
 
 use berth_model::core::enums;
 use berth_model::ecs::validate::cluster as validate;

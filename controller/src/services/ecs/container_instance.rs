@@ -1,4 +1,4 @@
-//! Container instances and their attributes: the handlers.
+//! The handlers of container instances and their attributes.
 
 use berth_model::core::enums;
 use berth_model::ecs::validate::container_instance as validate;

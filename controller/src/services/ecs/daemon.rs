@@ -1,4 +1,4 @@
-//! Managed daemons and their task definitions: the handlers.
+//! The handlers of managed daemons and their task definitions.
 
 use berth_model::ecs::validate::daemon::{self as validate, definition, deployment};
 use berth_proto::ecs::v1 as pb;

@@ -1,6 +1,7 @@
-//! ExecuteCommand: the handler, and the session tokens that it shares with Systems Manager.
+//! The `ExecuteCommand` handler, and the session tokens that it shares with Systems Manager.
 //!
-//! Nothing is kept of a session before its client comes: the token says everything, and the id keeps it from being used twice.
+//! Nothing is stored until the client connects: the token carries the whole grant, and the session id prevents its
+//! reuse.
 
 use berth_model::core::error::ApiError;
 use berth_model::ecs::validate::execute_command as validate;
@@ -60,7 +61,7 @@ impl Commands for Handlers {
 // === impl Shared ===
 
 impl Shared {
-    /// A grant for a new session, which allows nothing yet.
+    /// Returns a grant for a new session, which allows no action yet.
     pub(crate) fn new_grant(&self, principal: &Principal, view: &State) -> Granted {
         let session_id = grant::session_id(&principal.arn(view.scope()), &self.parts.entropy);
         Granted::to(principal, session_id, self.token_end())

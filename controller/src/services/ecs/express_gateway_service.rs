@@ -1,4 +1,4 @@
-//! Express services: the handlers.
+//! The handlers of ECS Express services.
 
 use berth_model::ecs::validate::express_gateway_service as validate;
 use berth_proto::ecs::v1 as pb;

@@ -1,4 +1,4 @@
-//! Gateways: the handlers.
+//! The handlers of ECS gateways.
 
 use berth_model::ecs::validate::gateway as validate;
 use berth_proto::ecs::v1 as pb;

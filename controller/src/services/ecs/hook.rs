@@ -1,7 +1,8 @@
-//! The job that calls lifecycle hooks with a URL: it posts what is being deployed, and records the response.
+//! The job that calls the lifecycle hooks that have a URL: it posts the details of the deployment, and records the
+//! response.
 //!
-//! A hook is called until it responds with SUCCEEDED or FAILED, or the service's planner ends it at its timeout. The `hookDetails` of
-//! a response are sent with the next call. A new leader starts again with the configured details.
+//! A hook is called until it responds with SUCCEEDED or FAILED, or the service's planner ends it at its timeout. The
+//! `hookDetails` of a response are sent with the next call. A new leader starts again with the configured details.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,10 +32,10 @@ const CALL_BACK: Duration = Duration::from_secs(30);
 /// The delay before a hook that could not be reached is called again.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The shortest time between two calls of one hook, and between two searches for hooks.
+/// The minimum interval between two calls of one hook, and between two scans for running hooks.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// The job that calls the URLs of deployment lifecycle hooks.
 pub(super) struct Hooks {
     job: Job,
     /// The `hookDetails` of each hook's last response.
@@ -53,7 +54,7 @@ struct Call {
     body: Value,
 }
 
-/// What a hook responded.
+/// The parsed response of a lifecycle hook.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     Over(HookStatus, String),
@@ -132,7 +133,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// The hooks of a service that have a URL and are in progress.
+/// Returns the requests for a service's hooks that have a URL and are in progress.
 fn calls(state: &State, service: &Service) -> Vec<Call> {
     let mut calls = Vec::new();
     let Some(deployment) = service.records.current() else { return calls };
@@ -180,7 +181,8 @@ fn failed(reason: String) -> Answer {
     Answer::Over(HookStatus::Failed, reason)
 }
 
-/// What ECS takes from a Lambda function: `hookStatus`, `callBackDelay` in seconds, and `hookDetails`. Anything else is a failure.
+/// Parses a hook's response as ECS does for a Lambda function: `hookStatus`, `callBackDelay` in seconds, and
+/// `hookDetails`. A response without a valid `hookStatus` fails the hook.
 fn read(body: &[u8]) -> Answer {
     let Ok(answer) = serde_json::from_slice::<Value>(body) else {
         return failed("Its response is not JSON.".to_owned());

@@ -1,4 +1,4 @@
-//! What each operation of ECS needs of its caller. Source: the Service Authorization Reference for ECS.
+//! The IAM permissions that each ECS operation requires. Source: the Service Authorization Reference for ECS.
 
 use berth_model::core::arn::resource_part;
 use berth_model::ecs::validate::gateway;
@@ -163,7 +163,7 @@ fn tags(operations: &mut Operations) {
     });
 }
 
-/// The operation creates the resource, and tags it if there are tags.
+/// Requires permission to create `resource`, and to tag it if there are tags.
 fn create(resource: Resource, tags: &[pb::Tag], needs: &mut Needs<'_>) {
     needs.on(resource.clone());
     tag_new(resource, tags, needs);
@@ -200,7 +200,7 @@ fn provider(reference: &str, view: &State) -> Resource {
     Resource::new(view.scope().capacity_provider(name)).tags(tags)
 }
 
-/// The ARNs of capacity providers.
+/// Returns the ARNs of capacity providers that are given by name or ARN.
 fn providers(
     references: impl Iterator<Item = impl AsRef<str>>,
     view: &State,
@@ -218,7 +218,7 @@ fn gateway_of(reference: &str, view: &State) -> Resource {
     }
 }
 
-/// The condition keys of where and how tasks run.
+/// Adds the condition keys for capacity providers, subnets and public IP assignment.
 fn launch_keys(
     strategy: &[pb::CapacityProviderStrategyItem],
     network: Option<&pb::NetworkConfiguration>,

@@ -18,16 +18,17 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{At, Context, Everything, Group, once, row};
 
-/// How often every service is looked at although nothing woke it: a net under the wake-ups, not their replacement.
+/// The interval at which every service is reconciled without a wake-up. It is a safety net, and does not replace
+/// wake-ups.
 const SERVICE_RESYNC: Duration = Duration::from_secs(30);
 
-/// How often queues are looked at although nothing woke them.
+/// The interval at which task queues are reconciled without a wake-up.
 const QUEUE_RESYNC: Duration = Duration::from_secs(30);
 
-/// How often drains are looked at although nothing woke them.
+/// The interval at which draining instances are reconciled without a wake-up.
 const DRAIN_RESYNC: Duration = Duration::from_secs(30);
 
-/// How often leases are looked at.
+/// The interval at which instances are checked for missed heartbeats.
 const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -108,7 +109,8 @@ impl Ecs {
         }
     }
 
-    /// An instance may have been interrupted, or have hours: who has tasks there that are concerned looks again.
+    /// Wakes the drain reconciler if the instance is interrupted or has Spot hours, and the services of its interrupted
+    /// tasks.
     fn wake_interrupted(&self, view: &State, id: InstanceId) {
         let Some(instance) = view.instance(id) else { return };
         if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {
@@ -121,7 +123,7 @@ impl Ecs {
         }
     }
 
-    /// Room appeared in a cluster: services that wait for some look again.
+    /// Wakes the cluster's services that are not in a steady state, because capacity has become available.
     fn wake_unsettled(&self, view: &State, cluster: &ClusterName) {
         for service in view.services_in(cluster).filter(|service| is_live(service.status) && !service.steady)
         {

@@ -1,5 +1,5 @@
-//! From the state to response messages. Exactly the members that ECS returns; what a client registered is echoed as it
-//! was, and the rest is filled in here.
+//! Renders ECS resources as response messages, with exactly the fields that ECS returns. Client input is echoed
+//! unchanged, and the other fields are filled in here.
 
 use berth_model::core::enums;
 use berth_model::core::error::ApiError;
@@ -17,31 +17,30 @@ pub(super) mod service_deployment;
 pub(crate) mod task;
 pub(super) mod task_definition;
 
-/// Whether tags are part of an answer.
+/// Whether a response includes tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tags {
-    /// They are.
     Shown,
-    /// They are not: the caller did not ask to include them.
+    /// The caller did not request tags with `include`.
     Hidden,
 }
 
-/// Tags as messages.
+/// Converts tags to ECS messages.
 pub(crate) fn tags(tags: &[Tag]) -> Vec<pb::Tag> {
     tags.iter().map(|tag| pb::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) }).collect()
 }
 
-/// A point in time that may not have come.
+/// Converts an optional timestamp to its protobuf message.
 fn time(at: Option<Timestamp>) -> Option<prost_types::Timestamp> {
     at.map(Timestamp::to_message)
 }
 
-/// A count; more than the schema's `int32` holds is shown as the most that it holds.
+/// Converts a count to the schema's `int32`, saturating at `i32::MAX`.
 fn count(number: impl TryInto<i32>) -> i32 {
     number.try_into().unwrap_or(i32::MAX)
 }
 
-/// Text that is empty when there is none.
+/// Returns `None` for an empty string, otherwise a copy of it.
 fn text(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
@@ -49,7 +48,7 @@ fn text(text: &str) -> Option<String> {
 // === impl Tags ===
 
 impl Tags {
-    /// Shown if the list has the member that asks for them.
+    /// Returns `Shown` if the request's `include` list contains the value `asks`.
     pub(super) fn if_included<E: TryFrom<i32> + AwsName + PartialEq>(
         include: &[i32],
         asks: E,
@@ -58,7 +57,7 @@ impl Tags {
         Ok(if include.contains(&asks) { Self::Shown } else { Self::Hidden })
     }
 
-    /// The tags, if they are shown.
+    /// Returns `tags` if they are shown, otherwise an empty list.
     fn filter(self, tags: Vec<pb::Tag>) -> Vec<pb::Tag> {
         match self {
             Self::Shown => tags,

@@ -1,4 +1,4 @@
-//! Services: the handlers.
+//! The handlers of ECS services.
 
 use berth_model::ecs::validate::service as validate;
 use berth_proto::ecs::v1 as pb;

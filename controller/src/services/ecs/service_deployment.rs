@@ -1,4 +1,4 @@
-//! Service deployments and service revisions: the handlers.
+//! The handlers of service deployments and service revisions.
 
 use berth_model::core::error::ApiError;
 use berth_model::core::id::{ServiceDeploymentId, ServiceKey};
@@ -90,7 +90,7 @@ fn brief(key: &ServiceKey, id: ServiceDeploymentId, view: &State) -> Option<pb::
     Some(render::brief(service, service.records.get(id)?, view))
 }
 
-/// A revision by what a person calls it, for the calls beyond the ECS API.
+/// Validates the admin API's `RollBackService` request, which is not part of the ECS API.
 pub(crate) fn roll_back(
     request: &berth_proto::admin::v1::RollBackServiceRequest,
     view: &State,

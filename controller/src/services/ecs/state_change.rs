@@ -1,4 +1,4 @@
-//! What agents of ECS ask and report: the handlers.
+//! The handlers of the ECS agent operations: endpoint discovery and state change reports.
 
 use berth_model::ecs::validate::state_change::{self as validate, ACKNOWLEDGMENT};
 use berth_proto::ecs::v1 as pb;
@@ -10,7 +10,7 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::error::Unavailable;
 
 impl StateChanges for Handlers {
-    /// Where agents hold their sessions: at any controller, preferably one that is known to answer.
+    /// Returns the endpoint for agent sessions: any controller, preferably one that is known to be reachable.
     async fn discover_poll_endpoint(
         &self,
         request: Request<pb::DiscoverPollEndpointRequest>,

@@ -1,4 +1,4 @@
-//! Tags of resources that exist: the handlers.
+//! The handlers that tag existing ECS resources.
 
 use berth_model::ecs::validate::tag as validate;
 use berth_proto::ecs::v1 as pb;

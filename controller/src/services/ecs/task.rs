@@ -1,4 +1,4 @@
-//! Tasks: the handlers.
+//! The handlers of ECS tasks.
 
 use berth_model::command::Outcome;
 use berth_model::ecs::validate::task::{self as validate, Start};
@@ -79,7 +79,8 @@ fn decision(mut start: Start) -> Decided<Start> {
     Ok((start, command))
 }
 
-/// The tasks that are there, and a failure for each that could not be placed, or no longer fitted when it was to be.
+/// Returns the started tasks, and a failure for each task that could not be placed or did not fit when the command was
+/// applied.
 fn started(done: &Done<Start>) -> (Vec<pb::Task>, Vec<pb::Failure>) {
     let view: &State = &done.view;
     let found = done.subject.tasks.iter().filter_map(|id| view.task(*id));

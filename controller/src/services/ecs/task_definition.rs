@@ -1,4 +1,4 @@
-//! Task definitions: the handlers.
+//! The handlers of ECS task definitions.
 
 use berth_model::core::enums;
 use berth_model::ecs::validate::task_definition as validate;
@@ -17,7 +17,8 @@ impl TaskDefinitions for Handlers {
         &self,
         mut request: Request<pb::RegisterTaskDefinitionRequest>,
     ) -> Answer<pb::RegisterTaskDefinitionResponse> {
-        // An older controller would drop the field from its copy, and the definition works without it.
+        // An older controller would drop `empty_fields` from its copy of the state, and the definition works without
+        // it.
         if self.shared().parts.consensus.view().level() < EMPTY_FIELDS_LEVEL {
             request.get_mut().empty_fields = None;
         }

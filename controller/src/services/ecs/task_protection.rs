@@ -1,4 +1,4 @@
-//! Protection of tasks from scale-in: the handlers.
+//! The handlers of task scale-in protection.
 
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::validate::task_protection::{self as validate, Protected};

@@ -1,4 +1,4 @@
-//! Task sets: the handlers.
+//! The handlers of ECS task sets.
 
 use berth_model::core::id::{DeploymentId, ServiceKey};
 use berth_model::ecs::validate::task_set as validate;
@@ -71,7 +71,7 @@ impl TaskSets for Handlers {
             validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
         };
         self.decide(request, validate, |done| {
-            // One that has nothing to drain is gone at once, perhaps before it is looked at; the answer is the same.
+            // A task set with nothing to drain may be deleted before this read. Render it from the earlier view then.
             let shown =
                 rendered(&done.subject, &done.view).or_else(|_| rendered(&done.subject, &done.before));
             let task_set = pb::TaskSet {

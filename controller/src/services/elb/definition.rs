@@ -1,4 +1,5 @@
-//! The service definition of Classic Load Balancers. Only the API version tells their requests from those of `elbv2`.
+//! The service definition of Classic Load Balancers. Only the API version distinguishes their requests from those of
+//! `elbv2`.
 
 use berth_proto::classic::v1 as pb;
 

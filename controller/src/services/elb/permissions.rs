@@ -1,4 +1,4 @@
-//! What each operation on Classic Load Balancers needs of its caller.
+//! The IAM permissions that each operation on Classic Load Balancers requires.
 
 use berth_model::elbv2::classic;
 use berth_model::state::State;
@@ -40,7 +40,7 @@ pub(super) fn declare(operations: &mut Operations) {
             | DeleteLoadBalancerPolicyRequest,
         |request, needs| needs.on(balancer(request.load_balancer_name(), needs.view))
     );
-    // Rust spells these two differently from AWS.
+    // These two operations are declared by name, because their Rust type names differ in case from AWS's.
     operations.add::<pb::CreateLbCookieStickinessPolicyRequest>(
         "CreateLBCookieStickinessPolicy",
         |request, needs| {

@@ -1,4 +1,4 @@
-//! Listeners: the handlers.
+//! The handlers of load balancer listeners.
 
 use berth_model::elbv2::validate::action;
 use berth_model::elbv2::validate::listener::{self as validate, Subject};

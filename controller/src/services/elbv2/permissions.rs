@@ -1,4 +1,4 @@
-//! What each operation of Elastic Load Balancing needs of its caller.
+//! The IAM permissions that each Elastic Load Balancing operation requires.
 
 use berth_model::elbv2::validate::tag;
 use berth_model::state::State;
@@ -95,7 +95,8 @@ fn creations(operations: &mut Operations) {
     });
 }
 
-/// Handlers accept only the exact ARN.
+/// Returns the IAM resource for `arn`, with its tags. The ARN is used as given, because handlers accept only exact
+/// ARNs.
 fn resource(arn: &str, view: &State) -> Resource {
     let found = tag::describe(&[arn.to_owned()], view).unwrap_or_default();
     Resource::new(arn).tags(found.iter().flat_map(|one| &one.tags).map(|tag| (tag.key(), tag.value())))

@@ -10,10 +10,10 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{Context, Everything, Group, once, row};
 
-/// How often it is looked what proxies say.
+/// The interval at which the proxies' target health reports are checked.
 const TRAFFIC_RESYNC: Duration = Duration::from_millis(500);
 
-/// How often it is looked whether a proxy that has addresses is lost.
+/// The interval between checks for a lost proxy that holds virtual IPs.
 const ADDRESS_RESYNC: Duration = Duration::from_millis(250);
 
 pub(super) fn start_traffic(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {

@@ -1,4 +1,4 @@
-//! Rules of listeners: the handlers.
+//! The handlers of listener rules.
 
 use berth_model::elbv2::validate::rule as validate;
 use berth_model::state::State;

@@ -1,4 +1,4 @@
-//! Tags of load balancers and what belongs to them: the handlers.
+//! The handlers for the tags of load balancers and their related resources.
 
 use berth_model::elbv2::validate::tag as validate;
 use berth_proto::elb::v2 as pb;
@@ -9,7 +9,7 @@ use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
 
-/// What becomes of the tags of one resource: what it gets, and the keys that it loses.
+/// A change to the tags of one resource: the tags to set, and the keys to remove.
 type Change = (Vec<pb::Tag>, Vec<String>);
 
 impl Tags for Handlers {
@@ -44,7 +44,7 @@ impl Tags for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// All resources are looked for before the tags of the first are changed.
+    /// Changes the tags of several resources, after checking that all of them exist.
     async fn change_tags(&self, request: Request<(Vec<String>, Change)>) -> Answer<()> {
         let (metadata, extensions, (arns, change)) = request.into_parts();
         let view = self.shared().linearized_view(Chosen::of(&extensions)).await?;

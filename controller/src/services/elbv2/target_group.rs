@@ -1,4 +1,4 @@
-//! Target groups and their targets: the handlers.
+//! The handlers of target groups and their targets.
 
 use berth_model::elbv2::TargetGroup;
 use berth_model::elbv2::validate::{target, target_group as validate};

@@ -1,4 +1,5 @@
-//! One attempt of a delivery: its input, its role, the call of its target, and whether to retry.
+//! Makes one attempt to deliver an event: builds the input, assumes the role, calls the target, and decides whether to
+//! retry.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -29,13 +30,13 @@ use crate::services::sns;
 /// The error code for a cluster that has no container instances.
 const NO_INSTANCES: &str = "NO_CONTAINER_INSTANCES";
 
-/// Makes attempts.
+/// Makes the attempts to deliver events to their targets.
 pub(super) struct Courier {
     job: Job,
     tokens: Tokens,
 }
 
-/// One attempt in progress.
+/// One delivery attempt in progress.
 struct Call<'a> {
     job: &'a Job,
     origin: &'a Origin,
@@ -46,12 +47,12 @@ struct Call<'a> {
     there: RegionView,
 }
 
-/// Why an attempt failed.
+/// A failed delivery attempt, with the constraints on its retry.
 struct Setback {
     failure: Failure,
-    /// The target asked not to be retried sooner.
+    /// The minimum delay before a retry, as requested by the target.
     wait: Duration,
-    /// It is not retried later than this after the event, whatever the retry policy allows.
+    /// The maximum age of the event at a retry, regardless of the retry policy.
     horizon: Option<Duration>,
 }
 
@@ -62,7 +63,7 @@ impl Courier {
         Self { job, tokens: Tokens::default() }
     }
 
-    /// Never panics, and ends within [`ATTEMPT_TIMEOUT`].
+    /// Attempts one delivery. Never panics, and ends within [`ATTEMPT_TIMEOUT`].
     pub(super) async fn attempt(
         &self,
         region: Option<&Region>,
@@ -80,7 +81,7 @@ impl Courier {
         setback.judge(delivery, self.job.now(), jitter)
     }
 
-    /// Returns the ARNs of the tasks that it started.
+    /// Delivers an event to its target. Returns the ARNs of any tasks that the delivery started.
     async fn deliver(
         &self,
         region: Option<&Region>,
@@ -152,7 +153,7 @@ impl Call<'_> {
         }
     }
 
-    /// A target without a role was authorised when it was stored.
+    /// Checks that the target's role may perform `action`. A target without a role was authorised when it was stored.
     fn check_role(&self, action: &str, resource: Resource) -> Result<(), Failure> {
         let Some(role) = &self.delivery.target.role_arn else { return Ok(()) };
         self.assume()?;
@@ -188,7 +189,7 @@ impl Call<'_> {
         let count = request["count"].as_u64().unwrap_or(1);
         match tasks.len() as u64 {
             0 => Err(no_capacity(transient(code, format!("The task could not be placed. {detail}")))),
-            // With the same token, a retry would only return the same tasks.
+            // A partial placement is permanent: with the same client token, a retry would only return the same tasks.
             some if some < count => {
                 Err(permanent(code, format!("Only {some} of {count} tasks could be placed. {detail}")).into())
             }
@@ -196,12 +197,13 @@ impl Call<'_> {
         }
     }
 
-    /// The position follows from the delivery, so a repeated attempt adds no second log event.
+    /// Writes the event to a log group. Its position is derived from the delivery, so a repeated attempt adds no
+    /// duplicate.
     async fn log(&self, arn: &str, input: &str) -> Result<(), Failure> {
         let name = logs::validate::name_of(arn, &self.there).map_err(rejected)?;
         self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.there))?;
         let group_id = self.there.log_group(name).ok_or_else(logs::validate::no_group).map_err(rejected)?.id;
-        // AWS requires a transformer for a log group to produce `timestamp` and `message`.
+        // AWS requires the input transformer of a log group target to produce `timestamp` and `message`.
         let is_transformed = matches!(self.delivery.target.input, Input::Template { .. });
         let fields: Value =
             is_transformed.then(|| serde_json::from_str(input).ok()).flatten().unwrap_or_default();
@@ -261,7 +263,8 @@ impl From<(Failure, Duration)> for Setback {
 }
 
 impl Setback {
-    /// The backoff is stretched by `jitter` thousandths, so that deliveries which failed together are not retried together.
+    /// Decides whether and when to retry. The backoff is extended by `jitter` thousandths, so that deliveries that
+    /// failed together are not retried together.
     fn judge(self, delivery: &Delivery, now: Timestamp, jitter: u64) -> Attempt {
         let problem = Problem::new(&self.failure.code, self.failure.message.trim_end());
         let backoff = Retry::backoff(delivery.attempts + 1);
@@ -306,7 +309,7 @@ mod tests {
         let (began, seconds) = (Timestamp::from_unix_ms(1_000_000), Duration::from_secs);
         let retry = Retry { retries: 3, max_age_seconds: 60 };
         let target = Arc::new(Target { retry, ..Target::plain(Destination::Topic(String::new())) });
-        // earlier attempts, age, transient, Retry-After, horizon, and the age at the retry
+        // Each row: earlier attempts, age, whether transient, Retry-After, horizon, and the expected age at the retry.
         let rows = [
             (0, 0, true, 0, None, Some(1)),
             (2, 10, true, 0, None, Some(14)),

@@ -1,6 +1,7 @@
 //! The leader's job that attempts due deliveries and records the results. Each queue of the outbox is a key.
 //!
-//! A result that was not recorded when the term ends is attempted again by the next leader, with the same token.
+//! If a result has not been recorded when the term ends, the next leader attempts the delivery again, with the same
+//! token.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,26 +23,27 @@ use super::limits::{ATTEMPTS_PER_QUEUE, GATHER, PAUSE, RESYNC, SETTLE_RESULTS, T
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
 use crate::proposer::ProposeError;
 
-/// See the module.
+/// The job that delivers the events in the outbox.
 pub(super) struct Dispatcher {
     job: Job,
     courier: Arc<Courier>,
     gate: Gate,
 }
 
-/// A queue.
+/// Identifies one queue of the outbox.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(Origin);
 
 /// Decides which deliveries of one queue are attempted during a round. It does no I/O.
 #[derive(Default)]
 struct Lane {
-    /// Being attempted, or waiting for the result to be recorded.
+    /// The deliveries that are being attempted, or whose results are waiting to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
-    /// How many attempts may run: one to probe a failing queue, and none after an attempt that will be retried.
+    /// The maximum number of concurrent attempts: 1 to probe a failing queue, and 0 after an attempt that will be
+    /// retried.
     limit: usize,
-    /// Results that are not being recorded yet.
+    /// The results of finished attempts that have not been proposed yet.
     finished: Vec<Settled>,
     last_problem: Option<Problem>,
 }
@@ -56,12 +58,13 @@ impl Worker for Dispatcher {
     }
 
     fn settings(&self) -> Settings {
-        // The gate limits the attempts. A round that waits there must not keep other queues from their turn.
+        // The gate limits the attempts. Rounds are unlimited, so that one that waits at the gate does not block other
+        // queues.
         let (concurrency, settings) = (usize::MAX, Settings::new("delivery", RESYNC));
         Settings { on_change: Some(GATHER), concurrency, backoff: (PAUSE, PAUSE), ..settings }
     }
 
-    /// Includes the queues that become due before the next resync. Their rounds set a timer.
+    /// Returns the queues that are due, or become due before the next resync. The rounds of the latter set a timer.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
         self.gate.prune();
         let is_near =
@@ -114,17 +117,17 @@ impl Dispatcher {
             }
             tokio::select! {
                 biased;
-                // Cancel-safe: a recording stays in its set until it has ended.
+                // Cancel-safe: a pending proposal stays in `recording` until it completes.
                 Some(recorded) = recording.next() => match recorded {
                     Ok(slots) => lane.taken.retain(|slot| !slots.contains(slot)),
                     Err(error) => return Outcome::failed(format!("cannot record deliveries: {error}")),
                 },
-                // Cancel-safe: likewise.
+                // Cancel-safe: a running attempt stays in `attempts` until it completes.
                 Some(ended) = attempts.join_next() => match ended {
                     Ok(settled) => lane.finish(settled),
                     Err(error) => return Outcome::failed(error),
                 },
-                // Cancel-safe: it holds nothing.
+                // Cancel-safe: the timer holds no state.
                 () = sleep(TICK), if lane.running < lane.limit => continue,
             }
             job::progress();
@@ -138,7 +141,7 @@ impl Dispatcher {
         }
     }
 
-    /// `first` is a permit that was waited for, with its destination.
+    /// Starts the attempts of due deliveries. `first` is an already acquired permit, with its destination.
     fn start_due(
         &self,
         at: &At<Key>,
@@ -162,7 +165,8 @@ impl Dispatcher {
         }
     }
 
-    /// Proposes results until they are in the log, so that no delivery is repeated needlessly. Proposing them twice does no harm.
+    /// Proposes results until they are in the Raft log, so that no delivery is repeated needlessly. Proposing them
+    /// twice is harmless.
     async fn record(&self, at: &At<Key>, results: Vec<Settled>) -> Result<BTreeSet<Slot>, ProposeError> {
         let slots = results.iter().map(|settled| settled.slot).collect();
         let command =
@@ -180,7 +184,7 @@ impl Dispatcher {
     }
 }
 
-/// Attempts a second that a destination accepts.
+/// Returns the number of attempts per second that a destination accepts.
 fn rate(arn: &str, state: &State) -> u32 {
     view::destination(arn, state).map_or(u32::MAX, |destination| destination.rate)
 }
@@ -199,7 +203,8 @@ impl fmt::Display for Key {
 // === impl Lane ===
 
 impl Lane {
-    /// The deliveries to attempt now, each with what `admit` gave for its destination. Those that are too old go straight to the results.
+    /// Returns the deliveries to attempt now, each with its permit from `admit`. Expired deliveries are marked as
+    /// failed without an attempt.
     fn take_due<P>(
         &mut self,
         origin: &Origin,

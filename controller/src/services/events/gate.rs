@@ -1,4 +1,4 @@
-//! Limits the attempts of all queues, so that a slow or frozen destination delays no other.
+//! Limits the delivery attempts of all queues, so that a slow or frozen destination delays no other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,33 +12,33 @@ use super::limits::{ATTEMPTS, ATTEMPTS_PER_DESTINATION};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The concurrency and rate limits of delivery attempts, in total and per destination.
 pub(super) struct Gate {
     all: Arc<Semaphore>,
-    /// Half as many, for attempts of [`Priority::Low`].
+    /// The permits for attempts of [`Priority::Low`]: half as many as in `all`.
     low: Arc<Semaphore>,
-    /// By ARN.
+    /// The limits of each destination, by ARN.
     destinations: Mutex<BTreeMap<String, Arc<Load>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// The only attempt of a healthy queue.
+    /// The first attempt in a round of a healthy queue.
     High,
-    /// A further attempt of a queue, or one of a failing queue.
+    /// An additional concurrent attempt of a queue, or any attempt of a failing queue.
     Low,
 }
 
-/// The right to make one attempt.
+/// A permit for one delivery attempt.
 pub(super) struct Permit {
     _permits: [Option<OwnedSemaphorePermit>; 3],
     _load: Arc<Load>,
 }
 
-/// What is in progress at one destination.
+/// The concurrency limit and the rate window of one destination.
 struct Load {
     attempts: Arc<Semaphore>,
-    /// The start of the current second, and the attempts in it.
+    /// The start of the current one-second window, and the number of attempts in it.
     window: Mutex<(Instant, u32)>,
 }
 
@@ -50,10 +50,11 @@ impl Gate {
         Self { all: semaphore(ATTEMPTS), low: semaphore(ATTEMPTS / 2), destinations: Mutex::default() }
     }
 
-    /// Waits for a turn at a destination that accepts `rate` attempts a second.
+    /// Waits for a permit for a destination that accepts `rate` attempts per second.
     pub(super) async fn admit(&self, arn: &str, rate: u32, priority: Priority) -> Permit {
         let load = self.load(arn);
-        // First, so that those who wait for a frozen destination hold nothing that others need.
+        // Acquire the destination's permit first, so that attempts waiting for a frozen destination hold no shared
+        // permits.
         let own = Arc::clone(&load.attempts).acquire_owned().await.ok();
         while let Err(next_second) = load.count(rate) {
             sleep_until(next_second).await;
@@ -65,14 +66,14 @@ impl Gate {
         Permit { _permits: [own, low, Arc::clone(&self.all).acquire_owned().await.ok()], _load: load }
     }
 
-    /// A turn of [`Priority::Low`], if one is free now.
+    /// Returns a permit of [`Priority::Low`] if one is available now.
     pub(super) fn try_admit(&self, arn: &str, rate: u32) -> Option<Permit> {
         let (load, take) = (self.load(arn), |it: &Arc<Semaphore>| Arc::clone(it).try_acquire_owned().ok());
         let permits = [take(&load.attempts)?, take(&self.low)?, take(&self.all)?];
         load.count(rate).ok().map(|()| Permit { _permits: permits.map(Some), _load: load })
     }
 
-    /// Forgets the destinations that are idle.
+    /// Removes the entries of idle destinations.
     pub(super) fn prune(&self) {
         self.destinations
             .lock()
@@ -91,7 +92,8 @@ impl Gate {
 // === impl Load ===
 
 impl Load {
-    /// Counts an attempt. If this second has had `rate`, the error is the start of the next.
+    /// Counts an attempt. If the current window already has `rate` attempts, returns the start of the next window as
+    /// the error.
     fn count(&self, rate: u32) -> Result<(), Instant> {
         let mut window = self.window.lock();
         if window.0.elapsed() >= SECOND {

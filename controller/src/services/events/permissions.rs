@@ -1,4 +1,4 @@
-//! What each operation of EventBridge needs of its caller.
+//! The IAM permissions that each EventBridge operation requires.
 
 use berth_model::events::event::{arn, split_arn};
 use berth_model::events::{RuleKey, Tagged, view};
@@ -54,7 +54,7 @@ pub(super) fn declare(operations: &mut Operations) {
     webhooks(operations);
 }
 
-/// A bus by name or ARN, with its tags.
+/// Returns the IAM resource, with tags, of the event bus with this name or ARN.
 pub(super) fn bus(reference: &str, view: &State) -> Resource {
     let name = view::bus_name(reference, view);
     let tags = view.events().buses.get(name).into_iter().flat_map(|bus| &bus.tags);
@@ -101,7 +101,8 @@ fn webhooks(operations: &mut Operations) {
     declare!(operations, DescribeApiDestinationRequest | DeleteApiDestinationRequest, |request, needs| {
         needs.on(destination(request.name(), needs.view));
     });
-    // Whoever chooses the endpoint receives the connection's credentials.
+    // The caller chooses the endpoint that receives the connection's credentials, so it also needs access to the
+    // connection.
     declare!(operations, CreateApiDestinationRequest | UpdateApiDestinationRequest, |request, needs| {
         needs.on(destination(request.name(), needs.view));
         let known = view::destination(request.name(), needs.view).map(|it| it.connection_arn.as_str());
@@ -112,7 +113,8 @@ fn webhooks(operations: &mut Operations) {
     });
 }
 
-/// A target acts under its role. Without one it acts on the authority of the caller, who needs the action itself.
+/// Declares the permissions needed to add a target. A target runs under its role. If it has no role, the caller must be
+/// allowed to perform the target's action.
 fn target(target: &pb::Target, needs: &mut Needs<'_>) {
     if !target.role_arn().is_empty() {
         return needs.pass_role(target.role_arn(), SERVICE);
@@ -133,7 +135,8 @@ fn target(target: &pb::Target, needs: &mut Needs<'_>) {
     }
 }
 
-/// `events:source` and `events:detail-type`. They are absent unless the pattern lists exact texts.
+/// Sets the condition keys `events:source` and `events:detail-type`. They are absent unless the pattern lists exact
+/// strings.
 fn pattern_keys(pattern: &str, needs: &mut Needs<'_>) {
     let pattern: Value = serde_json::from_str(pattern).unwrap_or_default();
     for field in ["source", "detail-type"] {
@@ -170,7 +173,7 @@ fn connection(reference: &str, view: &State) -> Resource {
     Resource::new(found.unwrap_or_else(|_| arn(view.scope(), &format!("connection/{reference}/*"))))
 }
 
-/// An API destination by name or ARN.
+/// Returns the IAM resource of the API destination with this name or ARN.
 pub(super) fn destination(reference: &str, view: &State) -> Resource {
     let found = view::destination(reference, view).map(|it| it.arn(view.scope()));
     Resource::new(found.unwrap_or_else(|_| match split_arn(reference) {

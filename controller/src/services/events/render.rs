@@ -14,7 +14,7 @@ use crate::api::transport::Transport;
 use crate::services::ecs::render::container_instance::{self, Include};
 use crate::services::ecs::render::{Tags, task};
 
-/// The JSON of an event. Any leader gives it the same id.
+/// Renders an event as JSON. Its id is deterministic, so every leader assigns the same one.
 pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dyn Transport) -> String {
     let scope = view.scope();
     let time = entry.at.to_message().to_string();

@@ -1,6 +1,7 @@
-//! The leader's job that matches the events of the inbox against rules, and moves them to the outbox.
+//! The leader's job that matches the events in the inbox against rules, and moves them to the outbox.
 //!
-//! It remembers only its indexes. Matching runs on a blocking thread, so it delays neither the log nor placement.
+//! Its only in-memory state is the rule indexes. Matching runs on a blocking thread, so it delays neither the Raft log
+//! nor placement.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +24,7 @@ use crate::api::transport::Transport;
 use crate::compute;
 use crate::job::{self, At, Everything, Job, Outcome, Settings, Worker};
 
-/// See the module.
+/// The background job that matches events against rules and moves them to the outbox.
 pub(super) struct Router {
     job: Job,
     indexes: Mutex<BTreeMap<Option<Region>, Indexes>>,
@@ -61,13 +62,13 @@ impl Worker for Router {
     }
 }
 
-/// The command for the oldest events of a region, if it has any.
+/// Builds the `Route` command for the oldest events in a region's inbox. Returns `None` if the inbox is empty.
 fn route(region: &State, indexes: &mut Indexes, schema: &dyn Transport) -> Option<Command> {
     let began = Instant::now();
     let (mut events, mut through, mut bytes, mut matches) = (Vec::new(), None, 0, 0);
     for (position, entry) in region.events().inbox.entries().iter().take(ROUTE_EVENTS) {
         through = Some(*position);
-        // Every future leader would meet the same event, so a panic must not stop the job.
+        // Drop an event whose matching panics. Otherwise it would block this job on every future leader too.
         match catch_unwind(AssertUnwindSafe(|| match_one(*position, entry, region, indexes, schema))) {
             Ok(None) => {}
             Ok(Some(routed)) => {

@@ -40,11 +40,11 @@ pub(super) struct Request<'a> {
     pub(super) delivery: &'a Delivery,
 }
 
-/// OAuth access tokens, by the id and generation of their connection, with the end of their use.
+/// The cache of OAuth access tokens and their expiry times, keyed by connection id and generation.
 #[derive(Default)]
 pub(super) struct Tokens(Mutex<BTreeMap<(String, Generation), (String, Instant)>>);
 
-/// A request that is being put together. Of headers and query parameters with one name, the last counts.
+/// An HTTP request under construction. If a header or query parameter is set twice, the last value wins.
 #[derive(Default)]
 struct Draft {
     method: String,
@@ -54,7 +54,7 @@ struct Draft {
     body: String,
 }
 
-/// An error comes with the time before which the endpoint wants no retry.
+/// Sends one event to an API destination. An error includes the minimum retry delay that the endpoint requested.
 pub(super) async fn send(
     job: &Job,
     tokens: &Tokens,
@@ -65,7 +65,7 @@ pub(super) async fn send(
     let destination = view::destination(request.arn, region).map_err(rejected).map_err(at_once)?;
     let connection =
         view::connection(&destination.connection_arn, region).map_err(rejected).map_err(at_once)?;
-    // Another leader may have the sealing key.
+    // A failure to unseal the connection is transient, because another leader may have the sealing key.
     let opened = connection::open(connection, &**job.handlers.shared());
     let secrets = opened.map_err(|error| at_once(transient("InternalException", error.message)))?;
     let mut draft = Draft::of(&destination.method, &destination.endpoint, &request).map_err(at_once)?;
@@ -85,7 +85,7 @@ pub(super) async fn send(
     if matches!(response.status().as_u16(), 401 | 407) {
         tokens.0.lock().remove(&(connection.id.clone(), connection.generation));
     }
-    // A negative Retry-After asks for no retry at all.
+    // A negative `Retry-After` means that the request must not be retried.
     let seconds =
         response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse::<i64>().ok());
     check(&host, response.status()).map_err(|failure| {
@@ -117,7 +117,7 @@ fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
 // === impl Tokens ===
 
 impl Tokens {
-    /// A cached token, or a new one from the client credentials grant.
+    /// Returns a cached access token, or fetches a new one with the client credentials grant.
     async fn get(
         &self,
         job: &Job,
@@ -151,7 +151,7 @@ impl Tokens {
         let (host, response) =
             draft.exchange(job, web::Body::Read).await.map_err(|it| (it, Duration::ZERO))?;
         let wait = web::retry_after(&response).unwrap_or_default();
-        // The connection can be corrected while its deliveries wait.
+        // These failures are transient, because a user can correct the connection while its deliveries wait.
         let failed =
             |reason: &str| (transient("AuthorizationFailed", format!("No OAuth token: {reason}")), wait);
         check(&host, response.status()).map_err(|failure| failed(&failure.message))?;
@@ -247,7 +247,7 @@ impl Draft {
         Ok(request)
     }
 
-    /// Returns the host and its response.
+    /// Sends the request. Returns the endpoint's host name and the response.
     async fn exchange(self, job: &Job, body: web::Body) -> Result<(String, Response<Bytes>), Failure> {
         let request = self.build()?;
         let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();

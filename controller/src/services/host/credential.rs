@@ -18,10 +18,10 @@ use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Answer, Handlers, Shared};
 
-/// Bytes of a key's digest in a host id.
+/// How many bytes of the host key's digest go into a host id.
 const ID_BYTES: usize = 10;
 
-/// A join token that is not stored yet, and what else a host needs to join with it.
+/// A join token that is not stored yet, with the other details that a host needs to join.
 pub(crate) struct NewToken {
     pub(crate) token: String,
     pub(crate) hashed: HashedToken,
@@ -91,13 +91,13 @@ impl HostCredentials for Handlers {
     }
 }
 
-/// A token is `ID.SECRET`. Its secret has 240 random bits, so a plain hash is enough.
+/// Hashes a join token of the form `ID.SECRET`. The secret has 240 random bits, so a plain hash is enough.
 fn hash(token: &str) -> HashedToken {
     let id = token.split('.').next().unwrap_or_default().to_owned();
     HashedToken { id, hash: hex(digest(&SHA256, token.as_bytes()).as_ref()) }
 }
 
-/// Proposes a command and returns the deployment's state with it applied.
+/// Proposes a command and returns a view of the installation in which the command is applied.
 pub(super) async fn commit(shared: &Shared, command: Command) -> Result<View, Error> {
     match shared.parts.consensus.propose(command).await {
         Ok((revision, _)) => shared.caught_up(revision).await,

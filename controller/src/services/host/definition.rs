@@ -13,7 +13,8 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::hosts_server::HostsServer, pb::host_credentials_server::HostCredentialsServer],
     permissions: |operations| {
         operations.any_resource(&["ListJoinTokens", "ListHosts", "DescribeKeyRotation"]);
-        // Whoever can add a host can read the secrets of the tasks that are placed on it.
+        // Only administrators may call these, because a new host can read the secrets of the tasks that are placed on
+        // it.
         operations.administrator(&[
             "CreateJoinToken",
             "DeleteJoinToken",

@@ -44,7 +44,8 @@ pub(super) fn host(host: &Host, view: &Installation) -> pb::Host {
     }
 }
 
-/// A shell command. Addresses are quoted if they contain more than a name and a port, as IPv6 addresses do.
+/// Returns the shell command that joins a host. Addresses are quoted if they contain more than a name and a port, as
+/// IPv6 addresses do.
 pub(super) fn join_command(controllers: &[String], ca_pin: &str, token: &str) -> String {
     let mut controllers = controllers.join(",");
     if !controllers.chars().all(|char| char.is_ascii_alphanumeric() || ".,:-_".contains(char)) {

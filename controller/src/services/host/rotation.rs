@@ -1,4 +1,5 @@
-//! The status and the start of a key rotation. The other steps change only the controllers' identity files.
+//! Starts a key rotation and reports its status. The other steps of a rotation change only the controllers' identity
+//! files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +16,16 @@ use super::credential::commit;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 
-/// The longest life of temporary credentials. Source: STS API, `GetSessionToken.DurationSeconds`.
+/// The maximum lifetime of temporary credentials. Source: STS API, `GetSessionToken.DurationSeconds`.
 const LONGEST_SESSION: Duration = Duration::from_secs(129_600);
 
-/// What every controller reports about its keys.
+/// Collects every controller's report on its keys.
 pub(super) async fn controller_keys(shared: &Shared) -> Vec<pb::ControllerKeys> {
     let own = shared.authenticator.keyring().describe(&shared.parts.consensus.view());
     shared.parts.membership.keys(own).await
 }
 
-/// DescribeKeyRotation.
+/// Implements DescribeKeyRotation.
 pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Error> {
     let view = shared.installation().await?;
     let controllers = controller_keys(shared).await;
@@ -48,7 +49,7 @@ pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Er
     })
 }
 
-/// StartKeyRotation. It succeeds without a change if these keys are already in use.
+/// Implements StartKeyRotation. Succeeds without a change if the keys with this fingerprint are already in use.
 pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Error> {
     let (view, identity) = (shared.installation().await?, shared.authenticator.keyring().identity());
     if identity.active(view.hosts().key_generation).fingerprint() == fingerprint {
@@ -67,7 +68,7 @@ pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Erro
     activate(shared, &view, next, next.admin_key != identity.admin_key).await
 }
 
-/// Makes `keys` the active generation, and stores those of its access keys that the state lacks.
+/// Makes `keys` the active key generation, and stores any of its access keys that are not in the state yet.
 pub(super) async fn activate(
     shared: &Shared,
     view: &Installation,
@@ -92,7 +93,7 @@ pub(super) async fn activate(
     commit(shared, validate::command(command)).await.map(drop)
 }
 
-/// The numbers of values that are sealed with an earlier key, and with an unknown one.
+/// Counts the stored values that are sealed with an earlier key, and the values that are sealed with an unknown key.
 fn count_outdated(shared: &Shared, view: &Installation) -> (u32, u32) {
     let (key, mut counts) = (shared.authenticator.sealing_key(), (0, 0));
     for value in view.every_region().flat_map(|region| sealed_values(view, region)) {
@@ -104,7 +105,8 @@ fn count_outdated(shared: &Shared, view: &Installation) -> (u32, u32) {
     counts
 }
 
-/// A controller that does not respond may still have the old keys, so the status is then never IDLE after a rotation.
+/// Returns the status of the key rotation. After a rotation it is never `IDLE` while a controller does not respond,
+/// because that controller may still have the old keys.
 fn status(controllers: &[pb::ControllerKeys], generation: u32) -> &'static str {
     let responding = || controllers.iter().filter(|keys| keys.error.is_empty());
     if responding().all(|keys| keys.generation < generation) {

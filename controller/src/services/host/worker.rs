@@ -1,6 +1,8 @@
-//! The leader's background job that brings the state in line with the identity file: it re-seals values and deletes retired keys.
+//! The leader's background job that brings the state in line with the identity file: it re-seals values and deletes
+//! retired keys.
 //!
-//! It keeps no progress. A new leader scans again, and so does the leader of a cluster that was restored from an older backup.
+//! It stores no progress. A new leader scans all values again, and so does the leader of an installation that was
+//! restored from an older backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,25 +24,27 @@ use crate::api::handlers::Shared;
 use crate::compute;
 use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
 
-/// A command is closed at this size. With the largest secret on top it stays far below `PROPOSAL_BYTES`.
+/// The size at which a batch of re-sealed values is complete. Even with the largest secret added, it stays far below
+/// `PROPOSAL_BYTES`.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// How soon the start of a rotation is noticed.
+/// How soon after a state change the job checks whether a key rotation has started.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request that was under way at the start of a rotation can still store a value with the old key.
+/// The interval between scans during a key rotation. A request that was in flight when the rotation started can still
+/// store a value with the old key.
 const ROTATING_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// See the module.
+/// The background job that re-seals values with the current key and deletes retired access keys.
 #[derive(Clone)]
 pub(super) struct Rotation(Arc<Shared>, Arc<Mutex<Option<Pass>>>);
 
-/// The last pass that succeeded.
+/// The last successful re-sealing pass.
 #[derive(Clone, Copy)]
 struct Pass {
-    /// The key generation at its start.
+    /// The key generation when the pass started.
     generation: u32,
     ended: Instant,
 }
@@ -111,7 +115,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// The commands that re-seal the outdated values of one region.
+    /// Returns the commands that re-seal one region's values that are not sealed with the current key.
     fn reseal(&self, whole: &View, region: &State) -> Vec<Command> {
         let key = self.0.authenticator.sealing_key();
         let (mut batches, mut bytes) = (Vec::<Vec<Resealed>>::new(), BATCH_BYTES);

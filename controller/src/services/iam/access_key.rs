@@ -1,4 +1,4 @@
-//! The handlers of the credentials of users. Access keys are the only kind.
+//! The handlers for the credentials of IAM users. Access keys are the only supported kind.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
@@ -52,7 +52,7 @@ impl AccessKeys for Handlers {
         };
         get_access_key_last_used(GetAccessKeyLastUsedRequest) -> GetAccessKeyLastUsedResponse = |request, view| {
             let key = validate::of_any_user(request.access_key_id(), view)?;
-            // The service and the region are not recorded.
+            // Berth does not record the service and the region in which a key was last used.
             let (service_name, region) = (Some("N/A".to_owned()), Some("N/A".to_owned()));
             let last_used_date = key.last_used_at.map(Timestamp::to_message);
             let access_key_last_used = Some(pb::AccessKeyLastUsed { last_used_date, service_name, region });

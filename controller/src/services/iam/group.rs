@@ -1,4 +1,4 @@
-//! The handlers of groups.
+//! The handlers for IAM groups.
 
 use berth_model::iam::validate::identity::Identity;
 use berth_model::iam::validate::{group as validate, user};

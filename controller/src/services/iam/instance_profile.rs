@@ -1,4 +1,4 @@
-//! The handlers of instance profiles.
+//! The handlers for IAM instance profiles.
 
 use berth_model::iam::validate::instance_profile as validate;
 use berth_proto::iam::v1 as pb;

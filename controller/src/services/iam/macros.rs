@@ -1,6 +1,7 @@
-//! The three shapes that most IAM handlers have. Message types come from the package that the caller imports as `pb`.
+//! Macros for the three common kinds of IAM handler. Message types come from the package that the caller imports as
+//! `pb`.
 
-/// Handlers that propose a command and return an empty response.
+/// Defines handlers that propose a command and return an empty response.
 macro_rules! changes {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
         async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
@@ -17,7 +18,7 @@ macro_rules! changes {
     )+};
 }
 
-/// Handlers whose response is a function of the request and the view.
+/// Defines read-only handlers, which compute their response from the request and the view.
 macro_rules! reads {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
         async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
@@ -30,7 +31,7 @@ macro_rules! reads {
     )+};
 }
 
-/// The response with one page of `items`, which are sorted by `key`.
+/// Builds a response with one page of `items`, which are sorted by `key`.
 macro_rules! paged {
     ($response:ident.$field:ident, $request:ident, $items:expr, $key:expr, $render:expr) => {{
         let (marker, max_items) = ($request.marker.as_deref(), $request.max_items);

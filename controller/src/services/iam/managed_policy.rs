@@ -1,4 +1,4 @@
-//! The handlers of managed policies.
+//! The handlers for IAM managed policies.
 
 use berth_model::iam::validate::identity::Identity;
 use berth_model::iam::validate::managed_policy as validate;
@@ -67,7 +67,7 @@ impl Policies for Handlers {
         };
         list_policy_versions(ListPolicyVersionsRequest) -> ListPolicyVersionsResponse = |request, view| {
             let policy = validate::find(request.policy_arn(), view)?;
-            // The newest comes first.
+            // List the newest policy version first.
             let key = |(number, _): &(&u32, _)| format!("{:010}", u32::MAX - **number);
             let items = policy.versions.iter().rev();
             paged!(ListPolicyVersionsResponse.versions, request, items, key, |it| render::version(policy, it))

@@ -1,4 +1,4 @@
-//! What each operation of IAM needs of its caller. Source: the Service Authorization Reference for IAM.
+//! The permissions that each IAM operation requires. Source: the Service Authorization Reference for IAM.
 
 use berth_model::iam::entity::{Header, arn, split_arn};
 use berth_model::iam::validate;
@@ -7,7 +7,8 @@ use berth_proto::iam::v1 as pb;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 
-/// The boundary that the entity has, or that the request gives it. It lets a policy delegate IAM safely.
+/// The condition key for the permissions boundary that an entity has or that the request sets. It lets a policy
+/// delegate IAM safely.
 const BOUNDARY: &str = "iam:PermissionsBoundary";
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -315,7 +316,8 @@ fn providers(operations: &mut Operations) {
     );
 }
 
-/// The operation creates the entity, and needs the action `tag` if it has tags.
+/// Declares the permissions needed to create the entity `new`. If the request has tags, the action `tag` is required
+/// too.
 fn create(new: Resource, tag: &str, tags: &[pb::Tag], needs: &mut Needs<'_>) {
     needs.on(new.clone());
     if !tags.is_empty() {
@@ -332,7 +334,7 @@ fn named(kind: &str, path: Option<&str>, name: &str, view: &Installation) -> Res
     Resource::new(arn(kind, path.unwrap_or("/"), name, view.scope()))
 }
 
-/// An entity that does not exist has the path `/`.
+/// Returns the IAM resource of a stored entity, with its path and tags. If the entity does not exist, the path is `/`.
 fn stored(kind: &str, name: &str, header: Option<&Header>, view: &Installation) -> Resource {
     let tags = header.into_iter().flat_map(|header| &header.tags);
     named(kind, header.map(|header| header.path.as_str()), name, view).tags(tags)
@@ -361,7 +363,7 @@ fn user_or_caller(name: Option<&str>, needs: &Needs<'_>) -> Resource {
     name.or_else(|| Some(&caller?.header.name)).map(|name| user(name, view)).unwrap_or_default()
 }
 
-/// The user that an access key belongs to.
+/// Returns the IAM resource of the user that owns an access key.
 fn owner(id: &str, view: &Installation) -> Option<Resource> {
     Some(user(view.access_key(id)?.user.as_deref()?, view))
 }
@@ -374,7 +376,7 @@ fn instance_profile(name: &str, view: &Installation) -> Resource {
     stored("instance-profile", name, view.instance_profile(name).map(|profile| &profile.header), view)
 }
 
-/// Handlers accept only the exact ARN.
+/// Returns the IAM resource of a managed policy. The ARN is used as given, because handlers accept only the exact ARN.
 fn policy(arn: &str, view: &Installation) -> Resource {
     Resource::new(arn).tags(view.policy_by_arn(arn).into_iter().flat_map(|policy| &policy.header.tags))
 }
@@ -384,7 +386,7 @@ fn provider(arn: &str, view: &Installation) -> Resource {
         .tags(validate::provider::find(arn, view).into_iter().flat_map(|provider| &provider.tags))
 }
 
-/// The principal of a simulation, whose ARN may lack the path or name an access key.
+/// Returns the IAM resource of the principal in a policy simulation. Its ARN may omit the path or name an access key.
 fn source(arn: &str, view: &Installation) -> Option<Resource> {
     let name = |kind| split_arn(kind, arn).map(|(_, _, name)| name);
     (name("role").map(|name| role(name, view)))

@@ -1,4 +1,4 @@
-//! The handlers of identity providers.
+//! The handlers for IAM identity providers.
 
 use berth_model::iam::validate::provider;
 use berth_proto::iam::v1 as pb;

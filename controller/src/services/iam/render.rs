@@ -1,4 +1,4 @@
-//! IAM entities as messages.
+//! Renders IAM entities as API messages.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use berth_model::iam::policy::Document;
 use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
 
-/// How often each managed policy is attached, and how often it is a permissions boundary.
+/// For each managed policy, the number of its attachments and of its uses as a permissions boundary.
 pub(super) struct Usage<'a>(BTreeMap<&'a str, (i32, i32)>);
 
 pub(super) fn role(role: &Role, view: &Installation) -> pb::Role {
@@ -80,7 +80,7 @@ pub(super) fn policy(policy: &ManagedPolicy, usage: &Usage<'_>, view: &Installat
     }
 }
 
-/// A version without its document, which only GetPolicyVersion returns.
+/// Renders a policy version without its document, which only GetPolicyVersion returns.
 pub(super) fn version(policy: &ManagedPolicy, (number, version): (&u32, &Version)) -> pb::PolicyVersion {
     pb::PolicyVersion {
         document: None,
@@ -114,7 +114,7 @@ pub(super) fn tag((key, value): (&String, &String)) -> pb::Tag {
     pb::Tag { key: Some(key.clone()), value: Some(value.clone()) }
 }
 
-/// IAM returns documents in percent-encoding, in which a space is not a plus.
+/// Percent-encodes a policy document as IAM does: a space becomes `%20`, not `+`.
 pub(super) fn encoded(document: &Document) -> String {
     form_urlencoded::byte_serialize(document.text().as_bytes()).collect::<String>().replace('+', "%20")
 }

@@ -1,4 +1,4 @@
-//! The handlers of roles.
+//! The handlers for IAM roles.
 
 use berth_model::iam::validate;
 use berth_model::iam::validate::identity::Identity;

@@ -1,4 +1,4 @@
-//! The handlers of policy simulation.
+//! The handlers for IAM policy simulation.
 
 use berth_model::iam::validate::simulation as validate;
 use berth_proto::iam::v1 as pb;

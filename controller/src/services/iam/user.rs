@@ -1,4 +1,4 @@
-//! The handlers of users.
+//! The handlers for IAM users.
 
 use berth_model::iam::validate::identity::Identity;
 use berth_model::iam::validate::user as validate;

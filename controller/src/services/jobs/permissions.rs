@@ -1,4 +1,5 @@
-//! What each operation on jobs needs of its caller. A job belongs to the clusters in which it runs tasks.
+//! The IAM permissions that each operation of the jobs API requires. A job belongs to the clusters in which it runs
+//! tasks.
 
 use berth_model::ecs::view::name;
 use berth_model::schedules::{JobKey, view};
@@ -26,14 +27,16 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, PutJobRequest, |request, needs| put(request, needs));
 }
 
-/// Berth runs the task without a role, so the caller needs everything that RunTask would need.
+/// Declares the permissions for PutJob. Berth runs the job's task without a role, so the caller needs every permission
+/// that RunTask would need.
 fn put(request: &pb::PutJobRequest, needs: &mut Needs<'_>) {
     let (state, task) = (needs.view, request.task.clone().unwrap_or_default());
     let (group, schedule) = view::schedule_name(&request.name, state);
     let key = JobKey::Schedule(group.to_owned(), schedule.to_owned());
     on_existing(&key, needs);
     let in_cluster = |resource: Resource| match name::cluster(Some(&task.cluster), state) {
-        // A key of the whole request would also apply to the schedule that is replaced.
+        // Set the condition key per resource. A request-wide key would also apply to the schedule that is being
+        // replaced.
         Ok(cluster) => resource.key("ecs:cluster", state.scope().cluster(&cluster)),
         Err(_) => resource,
     };
@@ -52,7 +55,8 @@ fn put(request: &pb::PutJobRequest, needs: &mut Needs<'_>) {
     needs.run_definition(&task.task_definition, None);
 }
 
-/// The operation's action on a job, once for each of its targets. Returns whether it has any.
+/// Requires the operation's action on an existing job, once for each of its targets. Returns whether the job has any
+/// targets.
 fn on_existing(key: &JobKey, needs: &mut Needs<'_>) -> bool {
     let state = needs.view;
     let Some(job) = view::job(key, state) else { return false };

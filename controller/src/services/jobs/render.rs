@@ -1,4 +1,4 @@
-//! Jobs and runs as messages.
+//! Renders jobs and their runs as API messages.
 
 use berth_model::core::time::Timestamp;
 use berth_model::schedules::run::Run;
@@ -6,7 +6,7 @@ use berth_model::schedules::{JobKey, view};
 use berth_model::state::State;
 use berth_proto::jobs::v1 as pb;
 
-/// Of a deleted job there are only its name and its history.
+/// Renders a job. A deleted job has only its name and its run history.
 pub(super) fn job(key: &JobKey, state: &State) -> pb::Job {
     let history = state.schedules().history(key);
     let policy = history.map(|history| history.policy).unwrap_or_default();

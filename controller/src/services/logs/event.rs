@@ -1,4 +1,4 @@
-//! What handlers do with the archive: streams and events.
+//! The operations on log streams and log events, which read and write the log archive.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::page::Order;
@@ -17,7 +17,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 // === impl Shared ===
 
 impl Shared {
-    /// What is known of a stream, whether or not it is there.
+    /// Returns the archive's record of a log stream, even a deleted one, or an empty record if there is none.
     async fn stream(&self, group_id: u64, name: &str) -> Result<peer::LogStreamRecord, Status> {
         let found = self.parts.archive.streams(group_id, name).await.map_err(Error::from)?;
         let found = found.into_iter().find(|record| record.name == name);
@@ -29,7 +29,7 @@ impl Shared {
         if is_there(&found) { Ok(found) } else { Err(no_stream().into_status()) }
     }
 
-    /// Adds to a stream, or makes it.
+    /// Writes to a log stream in the archive, and creates the stream if it does not exist.
     pub(crate) async fn archive(&self, request: peer::StoreLogsRequest) -> Result<(), Status> {
         Ok(self.parts.archive.store(request).await.map_err(Error::from)?)
     }
@@ -40,7 +40,7 @@ impl Shared {
             let text = "The specified log stream already exists";
             return Err(ApiError::new(Exception::ResourceAlreadyExists, text).into_status());
         }
-        // Clocks differ: it is made after it was deleted, whoever did that.
+        // Controllers' clocks differ, so make sure that the creation time is later than the stream's last deletion.
         let at_ms = self.now().unix_ms().max(known.deleted_at_ms + 1);
         self.archive(peer::StoreLogsRequest { group_id, stream, at_ms, ..Default::default() }).await
     }

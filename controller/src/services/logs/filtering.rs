@@ -1,8 +1,8 @@
 //! Applies metric filters to log events on their way into the archive.
 //!
-//! All writers of logs go through [`Filtering`], on whichever controller they reach. Samples count once their events are
-//! stored. They are summed in memory and published every second, so a slow controller never delays logs. A crash loses
-//! that second, and a batch that is sent twice counts twice.
+//! All log writes go through [`Filtering`], on whichever controller they reach. Samples are counted once their events
+//! are stored. They are summed in memory and published every second, so a slow controller never delays logs. A crash
+//! loses up to one second of samples, and a batch that is sent twice is counted twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,19 +42,19 @@ struct Inner {
     clock: Clock,
     /// The names of log groups, by id.
     names: Mutex<BTreeMap<u64, String>>,
-    /// The filters of log groups, by id.
+    /// The compiled metric filters of each log group, by group id.
     compiled: Mutex<BTreeMap<u64, Compiled>>,
     pending: Mutex<Points>,
 }
 
-/// The filters of one generation of a log group.
+/// The compiled metric filters of a log group, with the group's generation when they were compiled.
 type Compiled = (Generation, Arc<[Filter]>);
 
 /// Sums of samples, by region, metric, unit and minute.
 #[derive(Default)]
 struct Points {
     sums: BTreeMap<(String, Metric, String, u32), Stats>,
-    /// How many did not fit.
+    /// The number of samples that were dropped because `sums` was full.
     dropped: usize,
 }
 
@@ -66,7 +66,7 @@ impl Filtering {
         Self(Arc::new(Inner { archive, feed, clock, names, compiled, pending }))
     }
 
-    /// Publishes the samples until the shutdown.
+    /// Starts the background task that publishes metric samples until shutdown.
     pub(crate) fn start(&self, metrics: Arc<dyn MetricSource>, shutdown: &Shutdown) {
         let (token, publishing) = (shutdown.token().clone(), self.clone().publish(metrics));
         shutdown.spawn("metric filters", OnError::Shutdown, async move {
@@ -100,7 +100,7 @@ impl Filtering {
         }
     }
 
-    /// The log group of this id and its region, if it has metric filters.
+    /// Returns the region and the log group with this id, or `None` if the group has no metric filters.
     fn filtered_group(&self, id: u64) -> Option<(String, Arc<LogGroup>)> {
         let view = self.0.feed.view();
         let name = self.0.names.lock().get(&id).cloned();
@@ -191,7 +191,7 @@ impl Points {
     }
 }
 
-/// Adds to a cache. It starts again when it is full, which also removes deleted groups.
+/// Inserts into a cache. A full cache is cleared first, which also evicts deleted log groups.
 fn remember<T>(cache: &mut BTreeMap<u64, T>, id: u64, value: T) {
     if cache.len() > LOG_GROUPS {
         cache.clear();

@@ -1,4 +1,4 @@
-//! Metric filters: the handlers. [`super::filtering`] applies them.
+//! The handlers for metric filters. [`super::filtering`] applies the filters.
 
 use berth_model::logs::validate::metric_filter;
 use berth_proto::logs::v1 as pb;

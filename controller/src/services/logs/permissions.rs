@@ -1,4 +1,4 @@
-//! What each operation of CloudWatch Logs needs of its caller.
+//! The IAM permissions that each CloudWatch Logs operation requires.
 
 use berth_model::logs::validate::name_of;
 use berth_model::state::State;
@@ -83,7 +83,7 @@ fn stream(group: &str, stream: &str, view: &State) -> Resource {
     name_of(group, view).map(|group| resources::log_stream(group, stream, view)).unwrap_or_default()
 }
 
-/// The tagging operations name a group without `:log-stream:`, as on AWS.
+/// Returns the IAM resource of a tagging operation. As on AWS, it is the log group's ARN without `:log-stream:`.
 fn tagged(arn: &str, view: &State) -> Resource {
     let group = |name| resources::log_stream(name, "", view).part(view.scope().log_group(name));
     name_of(arn, view).map(group).unwrap_or_default()

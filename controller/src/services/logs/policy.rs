@@ -1,4 +1,4 @@
-//! Resource policies: the handlers.
+//! The handlers for CloudWatch Logs resource policies.
 
 use berth_model::logs::validate::policy;
 use berth_proto::logs::v1 as pb;

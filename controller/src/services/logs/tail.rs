@@ -1,7 +1,7 @@
-//! StartLiveTail: events as they come, second by second.
+//! StartLiveTail: polls the log archive every second and streams new events to the client.
 //!
-//! Events do not come in the order of their times, so each look goes back a little, and what was shown is remembered as
-//! long as a look may find it.
+//! Events do not arrive in timestamp order, so each poll overlaps the previous one. To avoid duplicates, the session
+//! remembers each event that it has sent for as long as a poll could find it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,25 +22,27 @@ use super::position;
 use crate::api::error::IntoStatus;
 use crate::api::handlers::Shared;
 
-/// What a caller gets.
+/// The response stream of StartLiveTail.
 pub(super) type Tail = BoxStream<'static, Result<pb::StartLiveTailResponseStream, Status>>;
 
-/// Source: CloudWatch Logs API, `StartLiveTail`: once a second, at most 500 events, for three hours.
+/// The interval between live tail updates. Source: CloudWatch Logs API, `StartLiveTail`: once a second, at most 500
+/// events, for three hours.
 const PERIOD: Duration = Duration::from_secs(1);
 const EVENTS: usize = 500;
 const LONGEST: Duration = Duration::from_secs(3 * 60 * 60);
 
-/// How far a look goes back: what an event may be late.
+/// How far each poll reaches back before the previous poll, which is how late an event may arrive and still be shown.
 const OVERLAP_MS: i64 = 10_000;
 
-/// What one look at one part finds at most.
+/// The maximum number of events that one poll reads for each entry of `Session::watched`.
 const LOOK_EVENTS: u32 = 1_000;
 
-/// What was shown, as far as it may be found again: part, stream and position.
+/// The events already sent that a later poll could find again, as position, index in `Session::watched`, and stream
+/// name.
 #[derive(Default)]
 struct Shown(BTreeSet<(Position, usize, String)>);
 
-/// One session.
+/// The state of one live tail session.
 struct Session {
     shared: Arc<Shared>,
     watched: Vec<Watched>,
@@ -50,7 +52,7 @@ struct Session {
     looked_ms: i64,
 }
 
-/// Shows what comes from now on.
+/// Starts a live tail session, which streams the events that are ingested from now on.
 pub(super) fn begin(
     shared: Arc<Shared>,
     request: pb::StartLiveTailRequest,
@@ -77,7 +79,7 @@ pub(super) fn begin(
         let end = Instant::now() + LONGEST;
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Cancel-safe: a tick that was not taken is not lost.
+        // Cancel-safe: cancelling `tick` consumes no tick.
         while token.run_until_cancelled(ticks.tick()).await.is_some() {
             if Instant::now() >= end {
                 let text = "The session reached its limit of three hours. Start a new one.";
@@ -117,7 +119,7 @@ impl Session {
                 }
             }
         }
-        // What nobody could tell is looked for again.
+        // If a read failed, do not advance, so that the next poll covers this time range again.
         if is_complete {
             self.looked_ms = now_ms;
         }
@@ -150,7 +152,8 @@ impl Session {
 // === impl Shown ===
 
 impl Shown {
-    /// What of it came since then and was not shown, in the order of time. What is before `from_ms` is not found again.
+    /// Returns the events in `found` that were ingested since `since_ms` and not sent yet, in time order. Forgets sent
+    /// events before `from_ms`, which no poll will find again.
     fn news(
         &mut self,
         found: Vec<(usize, String, peer::LogEvent)>,

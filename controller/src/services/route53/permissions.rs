@@ -1,4 +1,5 @@
-//! What each operation of Route 53 needs of its caller. Source: Service Authorization Reference, "Amazon Route 53".
+//! The IAM permissions that each Route 53 operation requires. Source: Service Authorization Reference, "Amazon Route
+//! 53".
 
 use berth_model::route53::{record, short_id};
 use berth_proto::route53::v1 as pb;

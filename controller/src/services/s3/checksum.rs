@@ -8,7 +8,7 @@ use berth_proto::s3::v1 as pb;
 use s3s::checksum::ChecksumHasher;
 use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
 
-/// Computes one of S3's checksums, or none if the algorithm is empty.
+/// Computes an S3 checksum. Computes nothing if the algorithm name is empty.
 pub(super) struct Hasher(ChecksumHasher);
 
 pub(super) fn mismatch(name: &str) -> ApiError {
@@ -18,12 +18,12 @@ pub(super) fn mismatch(name: &str) -> ApiError {
     )
 }
 
-/// The entity tag of bytes with this MD5.
+/// Formats an MD5 digest as an ETag.
 pub(super) fn etag(md5: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(md5))
 }
 
-/// The MD5 of the parts' MD5s, and their number.
+/// Returns the ETag of a multipart object: the MD5 of the parts' MD5s, followed by the number of parts.
 pub(super) fn multipart_etag(parts: &[pb::Part]) -> String {
     let mut md5 = Md5::new();
     for part in parts {
@@ -32,7 +32,8 @@ pub(super) fn multipart_etag(parts: &[pb::Part]) -> String {
     format!("{}-{}", etag(md5.finalize()), parts.len())
 }
 
-/// The checksum of the parts' checksums, and their number. `None` unless all have this algorithm.
+/// Returns the checksum of the parts' checksums, followed by the number of parts. Returns `None` unless all parts use
+/// `algorithm`.
 pub(super) fn composite(algorithm: &str, parts: &[&UploadedPart]) -> Option<String> {
     let mut hasher = Hasher::new(algorithm);
     for part in parts {
@@ -59,7 +60,7 @@ impl Hasher {
         self.0.update(bytes);
     }
 
-    /// In base64.
+    /// Returns the checksum in base64, or `None` if no algorithm was chosen.
     pub(super) fn finish(self) -> Option<String> {
         let all = self.0.finalize();
         [

@@ -1,8 +1,8 @@
 //! Encrypts the parts of objects with AES-256-GCM, in chunks, so that a range can be read without the rest.
 //!
-//! A part is cut into chunks of [`CHUNK`] bytes and a last one that is shorter, possibly empty. Each is followed by its tag.
-//! The nonce is the part's salt and the chunk's index, so chunks cannot be reordered, and the state has the size, so none
-//! can be dropped. This is a stored format.
+//! A part is split into chunks of [`CHUNK`] bytes and a final shorter chunk, possibly empty. Each chunk is followed by
+//! its tag. The nonce consists of the part's salt and the chunk's index, so chunks cannot be reordered. The replicated
+//! state records the part's size, so chunks cannot be dropped. This is a stored format.
 
 use std::io;
 use std::ops::Range;
@@ -24,11 +24,11 @@ const TAG: usize = 16;
 const PLAIN: u64 = CHUNK as u64;
 const SEALED: u64 = (CHUNK + TAG) as u64;
 
-/// The key of one object. Clones are the same.
+/// The encryption key of one object. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct DataKey(Arc<(String, LessSafeKey)>);
 
-/// The bytes of a part's blob that hold a range of its plain text. The range is not empty.
+/// Returns the byte range of a part's encrypted blob that holds the plaintext range `bytes`, which must not be empty.
 pub(super) fn sealed_range(part: &Part, bytes: &Range<u64>) -> Range<u64> {
     bytes.start / PLAIN * SEALED..(bytes.end.div_ceil(PLAIN) * SEALED).min(part.blob_size)
 }
@@ -36,12 +36,12 @@ pub(super) fn sealed_range(part: &Part, bytes: &Range<u64>) -> Range<u64> {
 fn nonce(salt: u64, index: u64) -> Nonce {
     let mut nonce = [0; NONCE_LEN];
     nonce[..8].copy_from_slice(&salt.to_be_bytes());
-    // 2^32 chunks are 256 TiB.
+    // Four bytes are enough for the chunk index: 2^32 chunks are 256 TiB.
     nonce[8..].copy_from_slice(&index.to_be_bytes()[4..]);
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// An offset into one chunk.
+/// Clamps `offset` to the size of one chunk.
 fn within(offset: u64) -> usize {
     usize::try_from(offset.min(PLAIN)).unwrap_or(CHUNK)
 }
@@ -60,12 +60,12 @@ impl DataKey {
         Some(Self(Arc::new((text, LessSafeKey::new(key)))))
     }
 
-    /// The form in which it is sealed.
+    /// Returns the key in base64, the form that is sealed for storage.
     pub(super) fn text(&self) -> &str {
         &self.0.0
     }
 
-    /// The ciphertext of a part. `salt` must be new for this key.
+    /// Encrypts a part. `salt` must not have been used with this key before.
     pub(super) fn encrypt(self, salt: u64, mut plain: ByteStream) -> ByteStream {
         let sealed = try_stream! {
             let (mut chunk, mut index) = (Vec::with_capacity(CHUNK + TAG), 0);
@@ -83,7 +83,7 @@ impl DataKey {
         sealed.boxed()
     }
 
-    /// A range of a part's plain text, from the [`sealed_range`] of its blob.
+    /// Decrypts the range `bytes` of a part. `sealed` must be the matching [`sealed_range`] of the part's blob.
     pub(super) fn decrypt(self, part: &Part, bytes: Range<u64>, mut sealed: ByteStream) -> ByteStream {
         let (salt, size) = (part.salt, part.size);
         let plain = try_stream! {

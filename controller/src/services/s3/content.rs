@@ -28,34 +28,37 @@ use crate::api::handlers::Shared;
 use crate::error::Unavailable;
 use crate::store::blobs::{self, Blobs, ByteStream, Stored};
 
-/// An upload holds one of the API's concurrent calls while it lasts, so uploads must not be able to take all.
+/// Limits concurrent uploads. Each upload occupies one of the API's concurrent call slots, and uploads must not take
+/// all of them.
 static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_AT_ONCE);
 
-/// Carries streamed bytes beside the messages of an in-process call, in the request's extensions. Clones are the same.
+/// A request extension that carries the streamed request or response body of an in-process call. Clones share the
+/// bodies.
 #[derive(Clone, Default)]
 pub(crate) struct Transfer(Arc<Mutex<(Option<Incoming>, Option<ByteStream>)>>);
 
 /// The bytes of a new object or part.
 pub(crate) struct Incoming {
-    /// An error of the kind `InvalidData` names the header that the bytes do not match.
+    /// The request body. An `InvalidData` error names the header that the bytes do not match.
     pub(crate) body: ByteStream,
-    /// How many were announced.
+    /// The body size in bytes that the client declared.
     pub(crate) size: u64,
-    /// Returns the checksum that followed the body, if one was announced.
+    /// Returns the checksum from the trailer after the body. `None` if the client declared no trailer.
     pub(crate) trailer: Option<Box<dyn FnOnce() -> Option<String> + Send>>,
 }
 
-/// What is needed to read an object.
+/// The stored parts and the sealed key that are needed to read an object.
 pub(super) struct Source<'a> {
     subject: String,
     sealed_key: &'a [u8],
     parts: &'a [Part],
 }
 
-/// The entity tag and the checksum of a body, or why it is rejected.
+/// The ETag and the checksum of an uploaded body, or the error that rejects it.
 type Verdict = Result<(String, Option<String>), ApiError>;
 
-/// Passes a body on and leaves its verdict. It ends with an error unless the body is as announced, so nothing is stored.
+/// Passes a body through while verifying it, and writes the result to `verdict`. The stream ends with an error if the
+/// body differs from its declared size or checksums, so that nothing is stored.
 fn verified(incoming: Incoming, expected: pb::Content, verdict: Arc<Mutex<Option<Verdict>>>) -> ByteStream {
     let Incoming { mut body, size, trailer } = incoming;
     let deadline = Instant::now() + IDLE_TIMEOUT + Duration::from_secs(size / SLOWEST_BYTES_PER_SECOND);
@@ -134,7 +137,7 @@ async fn open_part(blobs: Blobs, key: DataKey, part: Part, bytes: Range<u64>) ->
 // === impl Shared ===
 
 impl Shared {
-    /// The content of a small object, such as an environment file. The caller has checked that it may be read.
+    /// Reads a small object, such as an environment file, as text. The caller must have authorised the read.
     pub(crate) async fn object_text(
         &self,
         (bucket, key): (&str, &str),
@@ -171,7 +174,8 @@ impl Shared {
         Ok(UploadedPart { part, etag, checksum: checksum.map(Wire::new), stored_at: self.now() })
     }
 
-    /// Streams a range of an object. Its first blob is opened now, so that a missing one is an error of the request.
+    /// Streams a range of an object. Opens the first blob before returning, so that a missing blob fails the request
+    /// instead of the stream.
     pub(super) async fn open_object(
         &self,
         source: Source<'_>,
@@ -206,7 +210,8 @@ impl Shared {
         Ok(chunks.concat())
     }
 
-    /// Verifies the checksum that CompleteMultipartUpload gives: one of the parts' checksums, or of all bytes.
+    /// Verifies the checksum in a CompleteMultipartUpload request. It may be a checksum of the parts' checksums, or of
+    /// the whole object.
     pub(super) async fn verify_upload(
         &self,
         named: &pb::UploadRequest,
@@ -246,12 +251,12 @@ impl<'a> Source<'a> {
 // === impl Transfer ===
 
 impl Transfer {
-    /// For a request with a body.
+    /// Creates a `Transfer` that carries a request body.
     pub(crate) fn upload(incoming: Incoming) -> Self {
         Self(Arc::new(Mutex::new((Some(incoming), None))))
     }
 
-    /// The body of the response, after the call.
+    /// Takes the response body, once the call has returned.
     pub(crate) fn download(&self) -> Option<ByteStream> {
         self.0.lock().1.take()
     }
@@ -268,7 +273,7 @@ impl Transfer {
 // === impl Incoming ===
 
 impl Incoming {
-    /// The streamed body of a request, or else the bytes in its message, which are moved out.
+    /// Takes the request's streamed body if it has one, and otherwise the inline bytes of its message.
     pub(super) fn of(transfer: Option<Transfer>, content: Option<&mut pb::Content>) -> Self {
         let inline =
             Bytes::from(content.map(|content| std::mem::take(&mut content.body)).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! What each operation of S3 needs of its caller. Source: the S3 user guide, "Required permissions for Amazon S3 API
-//! operations".
+//! The IAM permissions that each S3 operation requires. Source: the S3 user guide, "Required permissions for Amazon S3
+//! API operations".
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use berth_proto::s3::v1 as pb;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 
-/// Declares operations that take this request and need an action on its bucket.
+/// Declares operations that share a request type and each require one action on the request's bucket.
 macro_rules! on_bucket {
     ($operations:ident, $request:ident: $($name:literal => $action:literal),+ $(,)?) => {
         $($operations.add::<pb::$request>($name, |request, needs| on_bucket($action, &request.bucket_name, needs));)+
     };
 }
 
-/// The same for an action on its object.
+/// Declares operations that share a request type and each require one action on the request's object.
 macro_rules! on_object {
     ($operations:ident, $request:ident: $($name:literal => $action:literal),+ $(,)?) => {
         $($operations.add::<pb::$request>($name, |request, needs| {
@@ -122,7 +122,8 @@ fn uploads(operations: &mut Operations) {
     );
 }
 
-/// S3's actions are mostly not named after its operations.
+/// Requires `action` instead of the operation's default action, because most S3 actions are not named after their
+/// operations.
 fn need(action: &str, resource: Resource, needs: &mut Needs<'_>) {
     needs.nothing();
     needs.also(action, resource);
@@ -136,7 +137,7 @@ fn on_object(action: &str, (bucket, key): (&str, &str), needs: &mut Needs<'_>) {
     need(action, resources::object(bucket, key, needs.deployment), needs);
 }
 
-/// An action on an object whose tags policies can test.
+/// Requires `action` on an existing object, and exposes the object's tags to policy conditions.
 fn on_existing(action: &str, (bucket, key): (&str, &str), needs: &mut Needs<'_>) {
     let deployment = needs.deployment;
     if let Ok(object) = deployment.s3().bucket(bucket).and_then(|bucket| bucket.object(key)) {
@@ -174,7 +175,8 @@ fn start(request: &pb::CreateMultipartUploadRequest, needs: &mut Needs<'_>) {
     put((&request.bucket_name, &request.key), request.attributes.as_ref(), headers, needs);
 }
 
-/// Later requests of an upload do not repeat the headers that policies test, so they count as its first.
+/// Authorises a later request of a multipart upload like its CreateMultipartUpload request, because later requests do
+/// not repeat the headers that policies test.
 fn resume(named: Option<&pb::UploadRequest>, needs: &mut Needs<'_>) {
     let (named, deployment) = (named.cloned().unwrap_or_default(), needs.deployment);
     match upload::find(&named, deployment) {
@@ -201,7 +203,7 @@ fn request_tags(tags: &BTreeMap<String, String>, needs: &mut Needs<'_>) {
     }
 }
 
-/// A condition key that is absent if its value is empty.
+/// Sets a condition key, unless `value` is empty.
 fn key(name: &str, value: &str, needs: &mut Needs<'_>) {
     needs.optional_key(name, Some(value).filter(|value| !value.is_empty()));
 }

@@ -1,4 +1,4 @@
-//! The reconciler of S3.
+//! The reconciler that applies the lifecycle rules of S3 buckets.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{Context, Everything, Group, once, row};
 
-/// Expiry is in days, so this need not be short.
+/// Lifecycle rules count in days, so this interval need not be short.
 const EXPIRY_RESYNC: Duration = Duration::from_secs(600);
 
 pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
@@ -18,7 +18,7 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_expiry(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
-    // Buckets belong to the installation, so one region's round plans for all.
+    // Buckets are shared by all regions, so only the home region's round plans their expiry.
     if view.region().is_some() {
         Plan::default()
     } else {

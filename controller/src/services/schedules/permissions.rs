@@ -1,4 +1,4 @@
-//! What each operation of EventBridge Scheduler needs of its caller.
+//! The IAM permissions that each EventBridge Scheduler operation requires.
 
 use berth_model::schedules::validate::{self, group_name};
 use berth_model::schedules::{JobKey, PRINCIPAL, group_arn};
@@ -43,7 +43,7 @@ pub(super) fn declare(operations: &mut Operations) {
     });
 }
 
-/// A schedule has the tags of its group.
+/// Returns the IAM resource of a schedule, which carries the tags of its schedule group.
 fn schedule(of: &str, name: &str, view: &State) -> Resource {
     let key = JobKey::Schedule(group_name(of).to_owned(), name.to_owned());
     group(group_name(of), view).part(key.arn(view.scope()))

@@ -10,7 +10,7 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{At, Context, Group, row};
 
-/// Timers are monotonic, so this is how soon a job notices that the wall clock has jumped.
+/// Timers are monotonic, so this interval bounds how long a schedule takes to notice a jump of the wall clock.
 const RESYNC: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! What each operation of the scheduling API needs of its caller.
+//! The IAM permissions that each operation of the scheduling API requires.
 
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::explain_request::Subject;

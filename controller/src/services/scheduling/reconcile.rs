@@ -12,8 +12,8 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{At, Context, Group, row};
 
-/// How often it is looked whether tasks of a cluster should move. Nothing wakes this: it is in no hurry, and a look at
-/// a large cluster is not free.
+/// How often each cluster is checked for tasks to rebalance. State changes do not trigger a check, because rebalancing
+/// is not urgent and checking a large cluster is expensive.
 const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Explanations, drains and moves as messages.
+//! Renders placement explanations, drains and rebalancing proposals as API messages.
 
 use berth_model::core::id::{ClusterName, InstanceId};
 use berth_model::core::time::Timestamp;
@@ -13,7 +13,7 @@ use berth_proto::scheduler::v1 as pb;
 
 use crate::services::ecs::render::task::decision;
 
-/// Why a task is where it is, or nowhere.
+/// Renders the explanation of why a task was placed on its instance, or could not be placed.
 pub(crate) fn explanation(explanation: &Explanation, view: &State) -> pb::ExplainResponse {
     let arn = |id: InstanceId| view.instance_arn(id, &explanation.cluster);
     let verdict = |refusal: &Refusal| pb::Verdict {
@@ -41,7 +41,7 @@ fn position(position: Position) -> pb::QueuePosition {
     }
 }
 
-/// How far a drain is.
+/// Renders the progress of an instance's drain.
 pub(crate) fn drain(instance: &ContainerInstance, view: &State, now: Timestamp) -> pb::Drain {
     let progress = progress(view, instance, now);
     let phase = match progress.phase {
@@ -61,7 +61,7 @@ pub(crate) fn drain(instance: &ContainerInstance, view: &State, now: Timestamp) 
     }
 }
 
-/// What is moved, and what is not.
+/// Renders a rebalancing proposal: the tasks to move, and the services that are held back.
 pub(crate) fn proposal(proposal: &Proposal, cluster: &ClusterName, view: &State) -> pb::RebalanceResponse {
     let arn = |id: InstanceId| view.instance_arn(id, cluster);
     let one = |one: &Move| pb::Move {

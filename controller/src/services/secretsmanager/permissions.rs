@@ -1,4 +1,4 @@
-//! What each operation of Secrets Manager needs of its caller.
+//! The IAM permissions that each Secrets Manager operation requires.
 
 use berth_model::secretsmanager::validate;
 use berth_proto::secretsmanager::v1 as pb;

@@ -1,4 +1,4 @@
-//! Who is found under a name: the handlers.
+//! The handlers for Cloud Map instances, the endpoints that are registered with a service.
 
 use berth_model::servicediscovery::validate::instance as validate;
 use berth_proto::discovery::v1 as pb;

@@ -1,4 +1,4 @@
-//! What Cloud Map calls services: the handlers.
+//! The handlers for Cloud Map services.
 
 use berth_model::servicediscovery::validate::name as validate;
 use berth_proto::discovery::v1 as pb;

@@ -1,4 +1,4 @@
-//! What each operation of Cloud Map needs of its caller.
+//! The IAM permissions that each Cloud Map operation requires.
 
 use berth_model::servicediscovery::Name;
 use berth_model::servicediscovery::validate::{self, instance, name};

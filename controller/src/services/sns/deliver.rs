@@ -1,6 +1,6 @@
-//! What the outbox does for SNS: it publishes for rules and schedules, and sends messages to subscribers.
+//! SNS deliveries from the outbox: publishing for rules and schedules, and sending messages to subscribers.
 //!
-//! No failure names more of a URL than its host, because the rest may be a secret.
+//! Errors contain only the host of a URL, because the rest may be a secret.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ use crate::limits::WEBHOOK_TIMEOUT;
 use crate::mail::Mail;
 use crate::web;
 
-/// Publishes for the rule or the schedule group `source_arn`: as its role, or else as the topic's policy allows.
+/// Publishes to a topic on behalf of the rule or schedule group `source_arn`. The target's role must allow it, or the
+/// topic's policy if there is no role.
 pub(crate) async fn publish(
     job: &Job,
     region: Option<&Region>,
@@ -67,7 +68,8 @@ pub(crate) async fn publish(
     proposed.map(drop).map_err(|error| failure("InternalError", error.to_string(), true))
 }
 
-/// Makes one attempt to send an encoded message to a subscriber. An error comes with the time before which it wants no retry.
+/// Makes one attempt to send an encoded message to a subscriber. An error includes the minimum retry delay that the
+/// subscriber requested.
 pub(crate) async fn send(
     job: &Job,
     region: Option<&Region>,
@@ -122,7 +124,8 @@ pub(crate) async fn send(
     sent.map_err(|error| at_once(failure("EmailNotSent", error.to_string(), error.is_transient())))
 }
 
-/// A POST to a URL, whose user and password become basic authentication, and the host of that URL.
+/// Starts a POST request to `endpoint`, and returns it with the host name. A user and password in the URL become basic
+/// authentication.
 pub(super) fn post(endpoint: &str) -> Option<(Builder, String)> {
     let mut url =
         reqwest::Url::parse(endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
@@ -162,7 +165,7 @@ async fn send_http(
     }
 }
 
-/// Source: SNS developer guide, "HTTP/HTTPS headers".
+/// Adds the SNS headers to a request. Source: SNS developer guide, "HTTP/HTTPS headers".
 fn headers(request: Builder, subscription: &Subscription, message: &Message) -> Builder {
     if subscription.protocol == Protocol::Chat {
         return request.header(header::CONTENT_TYPE, "application/json");

@@ -1,4 +1,4 @@
-//! What each operation of SNS needs of its caller.
+//! The IAM permissions that each SNS operation requires.
 
 use berth_model::sns::{Subscription, topic_arn};
 use berth_model::state::State;
@@ -40,7 +40,7 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, GetSubscriptionAttributesRequest, |request, needs| {
         let (arn, view) = (request.subscription_arn(), needs.view);
         needs.on(topic_of(arn, view));
-        // The response has the password, which viewers must not see.
+        // The response contains the endpoint's password, which read-only users must not see.
         if view.sns().subscription(arn).is_some_and(Subscription::has_password) {
             needs.also("sns:SetSubscriptionAttributes", topic_of(arn, view));
         }
@@ -57,7 +57,7 @@ pub(super) fn declare(operations: &mut Operations) {
         .on(topic(request.resource_arn(), needs.view)));
 }
 
-/// A topic with its tags and its policy.
+/// Returns the IAM resource of a topic, with its tags and its resource policy.
 pub(super) fn topic(arn: &str, view: &State) -> Resource {
     match view.sns().topic(arn, view.scope()) {
         Some(topic) => Resource::new(arn).tags(&topic.tags).policy(Some(&topic.policy)),

@@ -1,4 +1,5 @@
-//! Parameters: the handlers. Values are sealed before they are proposed and opened only for who asks for them.
+//! The Parameter Store handlers. Values are sealed before they are proposed, and unsealed only when a request needs
+//! them.
 
 use std::sync::Arc;
 
@@ -207,12 +208,12 @@ impl Parameters for Handlers {
 // === impl Shared ===
 
 impl Shared {
-    /// Encrypts a value for the state.
+    /// Encrypts a value for storage in the replicated state.
     pub(crate) fn seal(&self, subject: &str, value: &str) -> Vec<u8> {
         self.authenticator.seal(subject, value, &self.parts.entropy)
     }
 
-    /// Opens a value of the state.
+    /// Decrypts a sealed value from the replicated state.
     pub(crate) fn unseal(&self, subject: &str, sealed: &[u8]) -> Result<String, ApiError> {
         self.authenticator.unseal(subject, sealed).ok_or_else(|| {
             let text = format!(
@@ -237,7 +238,7 @@ impl Shared {
         decrypted: bool,
     ) -> Result<String, ApiError> {
         if version.kind == ParameterType::SecureString && !decrypted {
-            // What it is encrypted to is nobody's to see either.
+            // Without decryption, return an empty value. The ciphertext is not exposed either.
             return Ok(String::new());
         }
         self.unseal(&Parameter::seal_of(&known.name), &version.sealed_value)

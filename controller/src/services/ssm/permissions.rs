@@ -1,4 +1,4 @@
-//! What each operation of Systems Manager needs of its caller.
+//! The IAM permissions that each Systems Manager operation requires.
 
 use berth_model::ec2::image;
 use berth_model::ssm::validate::session;
@@ -19,7 +19,8 @@ pub(super) fn declare(operations: &mut Operations) {
         }
         needs.on(task);
     });
-    // The Session Manager plugin makes both calls by itself, and ECS Exec's policies do not list them.
+    // The Session Manager plugin calls ResumeSession and TerminateSession by itself, and ECS Exec policies do not list
+    // them. So callers need no permission for their own sessions.
     declare!(operations, ResumeSessionRequest, |request, needs| {
         if is_own(request.session_id(), needs) {
             needs.nothing();
@@ -57,7 +58,7 @@ fn parameters(operations: &mut Operations) {
         let view = needs.view;
         needs.on_each(&request.names, |name| parameter(name, view));
     });
-    // As on AWS, the right to a path is the right to everything below it.
+    // As on AWS, permission for a path covers all parameters below it.
     declare!(operations, GetParametersByPathRequest, |request, needs| {
         needs.key("ssm:Recursive", request.recursive());
         if let Some(public) = image::public_name(request.path()) {

@@ -9,16 +9,16 @@ use berth_proto::ssm::v1 as pb;
 
 use crate::api::authorization::resources::public_parameter;
 
-/// Source: SSM API, `GetParametersByPath.MaxResults`.
+/// The maximum page size. Source: SSM API, `GetParametersByPath.MaxResults`.
 const RESULTS: usize = 10;
 
-/// The public parameter that a name or an ARN refers to.
+/// Returns the public parameter with this name or ARN.
 pub(super) fn get(reference: &str, view: &State) -> Option<pb::Parameter> {
     let name = image::public_name(reference)?;
     Some(render(name.to_owned(), image::parameter(name).or_else(|| fluent_bit(name))?, view))
 }
 
-/// GetParametersByPath, for a path below `/aws/service/`.
+/// Implements GetParametersByPath for a path below `/aws/service/`.
 pub(super) fn by_path(
     request: &pb::GetParametersByPathRequest,
     view: &State,
@@ -36,7 +36,7 @@ pub(super) fn by_path(
     Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
 }
 
-/// `/aws/service/aws-for-fluent-bit/TAG` is that tag of AWS's public image.
+/// Resolves the parameter `/aws/service/aws-for-fluent-bit/TAG` to AWS's public Fluent Bit image with that tag.
 fn fluent_bit(name: &str) -> Option<String> {
     let tag = name.strip_prefix("/aws/service/aws-for-fluent-bit/")?;
     let release = tag.strip_prefix("init-").unwrap_or(tag);

@@ -1,4 +1,4 @@
-//! StartSession, ResumeSession and TerminateSession: the handlers.
+//! The handlers for StartSession, ResumeSession and TerminateSession.
 
 use berth_model::core::error::ApiError;
 use berth_model::ssm::validate::session::{self, Wanted};
@@ -52,7 +52,8 @@ impl Sessions for Handlers {
         let shared = self.shared();
         let granted = Granted::to(&principal, session_id, shared.token_end());
         let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
-        // Without a token the client says that its session timed out, which is what became of one that is nowhere.
+        // Omit the token if no controller has the session. The client then reports that the session timed out, which is
+        // accurate.
         let id = &granted.session_id;
         let goes_on = shared.sessions.has(id) || shared.parts.conduits.has_channel(id).await;
         let token_value = token_value.filter(|_| goes_on);
@@ -66,7 +67,8 @@ impl Sessions for Handlers {
         principal(&request)?;
         let session_id = request.into_inner().session_id().to_owned();
         check(&session_id)?;
-        // One that has ended is terminated too. Its channel may be at one controller and what it leads to at another.
+        // Succeeds even if the session has ended. Its client channel and its exec stream may be on different
+        // controllers, so end both.
         self.shared().sessions.end(&session_id);
         self.shared().parts.conduits.end(&session_id).await;
         Ok(Response::new(ssm::TerminateSessionResponse { session_id: Some(session_id) }))

@@ -1,10 +1,11 @@
-//! What each operation of STS needs of its caller.
+//! The IAM permissions that each STS operation requires.
 
 use berth_proto::sts::v1 as pb;
 
 use crate::api::authorization::{Operations, declare};
 
-/// AssumeRoleWithWebIdentity has no principal: its handler checks the role's trust policy.
+/// Declares the permissions of STS. AssumeRoleWithWebIdentity has no principal, so its handler checks the role's trust
+/// policy instead.
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("sts");
     operations.any_caller(&["GetCallerIdentity", "GetSessionToken"]);

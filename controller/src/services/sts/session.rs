@@ -1,4 +1,4 @@
-//! A role session as a request describes it: its name, duration, policies and tags.
+//! Builds a role session from a request: its name, duration, policies and tags.
 
 use berth_model::access::{self, Mode};
 use berth_model::core::arn::{Scope, fnv128};
@@ -12,19 +12,21 @@ use berth_proto::sts::v1 as pb;
 use crate::api::auth::Assumed;
 use crate::api::error::Error;
 
-/// Source: STS API, `AssumeRole.DurationSeconds`.
+/// The minimum duration of a role session. Source: STS API, `AssumeRole.DurationSeconds`.
 const LEAST_SECONDS: i32 = 900;
 const MOST_SECONDS: i32 = 43_200;
-/// Also the maximum of a chained session.
+/// The default session duration, which is also the maximum for a chained role session.
 const DEFAULT_SECONDS: i32 = 3_600;
-/// Characters. Source: STS API, `AssumeRole.RoleSessionName` and `SourceIdentity`.
+/// The allowed length of a name, in characters. Source: STS API, `AssumeRole.RoleSessionName` and `SourceIdentity`.
 const NAME: std::ops::RangeInclusive<usize> = 2..=64;
-/// Source: STS API, `AssumeRole.PolicyArns`.
+/// The maximum number of managed session policies. Source: STS API, `AssumeRole.PolicyArns`.
 const POLICY_ARNS: usize = 10;
-/// Bytes of the inline policy and the ARNs together, and of the tags. They travel in every request's token.
+/// The maximum size of a session's inline policy and policy ARNs together, and separately of its tags. They are part of
+/// the token in every request.
 const PACKED_BYTES: usize = 2_048;
 
-/// A session of the role with this ARN. An administrator can assume a role that is not in IAM: task definitions name such.
+/// Creates a session of the role with this ARN. An administrator can assume a role that does not exist in IAM, because
+/// task definitions may name such roles.
 pub(super) fn new(role_arn: &str, session: &str, view: &Installation) -> Result<Assumed, Error> {
     let here = view.scope().role("/", "");
     let name = role_arn.strip_prefix(here.as_str()).map(access::role_name).filter(|name| !name.is_empty());
@@ -75,7 +77,7 @@ pub(super) fn limit(
     Ok(())
 }
 
-/// Adds the session tags and the source identity, with those that it inherits from the caller's session.
+/// Adds the session tags and the source identity, including any inherited from the caller's session.
 pub(super) fn tag(
     assumed: &mut Assumed,
     request: &pb::AssumeRoleRequest,
@@ -115,7 +117,7 @@ pub(super) fn tag(
     Ok(())
 }
 
-/// How long the session lasts.
+/// Validates the requested session duration, and returns it or the default.
 pub(super) fn seconds(
     wanted: Option<i32>,
     assumed: &Assumed,
@@ -136,10 +138,10 @@ pub(super) fn seconds(
     Ok(seconds)
 }
 
-/// The holder of the session.
+/// Returns the `AssumedRoleUser` (ARN and id) of a role session.
 pub(super) fn user(assumed: &Assumed, scope: &Scope) -> pb::AssumedRoleUser {
     let Assumed { role, role_id, session, .. } = assumed;
-    // A role that is not in IAM always has the same id.
+    // A role that does not exist in IAM gets a stable id, derived from its name.
     let derived = || format!("AROA{}", &format!("{:032X}", fnv128(role.as_bytes()))[..17]);
     pb::AssumedRoleUser {
         assumed_role_id: Some(format!("{}:{session}", role_id.clone().unwrap_or_else(derived))),

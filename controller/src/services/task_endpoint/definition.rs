@@ -9,7 +9,7 @@ pub(crate) static SERVICE: Definition = Definition {
     aws: None,
     is_throttled: false,
     routes: routes![pb::task_endpoints_server::TaskEndpointsServer, pb::image_pulls_server::ImagePullsServer],
-    // Only agents may call it.
+    // Only agents may call this service, and IAM policies do not apply to them.
     permissions: |_| {},
     reconcilers: &[],
     jobs: &[],

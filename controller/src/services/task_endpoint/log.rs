@@ -1,4 +1,4 @@
-//! The logs of containers, on their way from agents into the archive.
+//! Receives container logs from agents and writes them to the log archive.
 
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::ecs::validate::task_endpoint;
@@ -16,11 +16,11 @@ use crate::api::error::{Error, IntoStatus, refused_of};
 use crate::api::handlers::Handlers;
 use crate::region::Chosen;
 
-/// How Fargate begins what it says of a log that cannot be opened.
+/// The prefix of Fargate's error message for a log stream that cannot be created.
 const FAILED: &str = "failed to validate logger args: create stream has been retried 1 times: failed to create \
      Cloudwatch log stream";
 
-/// Where the log of a container goes.
+/// The log group that receives a container's logs.
 struct Destination {
     group: String,
     region: Chosen,
@@ -30,7 +30,8 @@ struct Destination {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Sees that there is a place for the log of a container.
+    /// Ensures that a container's log group exists, creating it if the task definition allows, and creates the log
+    /// stream.
     pub(super) async fn open_log(&self, request: Request<pb::OpenContainerLogRequest>) -> Result<(), Status> {
         let caller = Caller::of(&request);
         let (_, extensions, request) = request.into_parts();
@@ -49,7 +50,7 @@ impl Handlers {
                 *create.extensions_mut() = extensions;
                 create.extensions_mut().insert(destination.region.clone());
                 match self.create_log_group(create).await {
-                    // Another container was faster.
+                    // Another container created the log group first.
                     Err(status) if status.code() == Code::AlreadyExists => {}
                     made => drop(made?),
                 }
@@ -66,7 +67,8 @@ impl Handlers {
         shared.archive(peer::StoreLogsRequest { group_id, stream, at_ms, ..Default::default() }).await
     }
 
-    /// Keeps what a container wrote; why not, if that will never be possible.
+    /// Stores a batch of container log events. Returns `Ok(Some(reason))` if the batch is rejected permanently and must
+    /// not be retried.
     pub(super) async fn put_log(
         &self,
         request: Request<pb::PutContainerLogRequest>,
@@ -90,7 +92,7 @@ impl Handlers {
             return Ok(Some(error.message));
         }
         let shared = self.shared();
-        // Most often this controller has the group already; only what it does not have is worth a round.
+        // The local view usually has the log group. Pay for a linearizable read only if it does not.
         let newest = shared.parts.consensus.view().in_region(destination.region.0.as_ref());
         let known = newest.log_group(&destination.group).map(|group| group.id);
         let known = match known {
@@ -114,7 +116,7 @@ impl Handlers {
         Ok(None)
     }
 
-    /// Where the definition of a task has the log of this container go.
+    /// Returns the container's log destination, from the `awslogs` options in its task definition.
     async fn destination(
         &self,
         caller: &Caller,
@@ -140,7 +142,8 @@ impl Handlers {
             ApiError::new(Exception::ResourceNotFound, text).into_status()
         })?;
         let option = |name: &str| log.options.get(name).map(String::as_str).unwrap_or_default();
-        // A region that is not served here is a name that came along with the definition.
+        // If this installation does not serve `awslogs-region`, the definition was probably copied from elsewhere. Use
+        // the task's region.
         let own = || Chosen(region.cloned());
         Ok(Destination {
             group: option("awslogs-group").to_owned(),
@@ -150,7 +153,7 @@ impl Handlers {
     }
 }
 
-/// Whether an option says yes, as the drivers of Docker read it: a boolean of Go.
+/// Parses a boolean log option as Docker's log drivers do, with the syntax of Go's `strconv.ParseBool`.
 fn is_true(option: &str) -> bool {
     matches!(option, "1" | "t" | "T" | "true" | "True" | "TRUE")
 }

@@ -1,6 +1,6 @@
-//! Images of the built-in registry, for agents.
+//! Serves images of the built-in registry to agents.
 //!
-//! Every call is authorised by itself, so that any controller can continue a download. An instance can read only the
+//! Every call is authorised on its own, so that any controller can continue a download. An instance can read only the
 //! repositories that its own tasks, or the services of its cluster, refer to.
 
 use berth_model::core::digest::Digest;
@@ -28,7 +28,7 @@ use crate::services::ecr::content::Content;
 
 mod download;
 
-/// The session name under which an execution role is checked before there is a task.
+/// The session name used to check an execution role when an image is prefetched, before any task exists.
 const PREFETCH: &str = "prefetch";
 
 impl ImagePulls for Handlers {
@@ -87,7 +87,7 @@ impl ImagePulls for Handlers {
 // === impl Handlers ===
 
 impl Handlers {
-    /// The region and the image, if the calling agent may read its repository.
+    /// Checks that the calling agent may read the image's repository, and returns the region and the image.
     async fn authorize_pull<Q: Sync>(
         &self,
         request: &Request<Q>,
@@ -114,7 +114,8 @@ impl Handlers {
     }
 }
 
-/// The workload that the request names, if it refers to the repository, with its cluster and the session name for its role.
+/// Returns the workload that the request names, with its cluster and its role session name, if the workload uses the
+/// repository.
 fn workload<'a>(
     image_use: &'a pb::ImageUse,
     instance: &'a ContainerInstance,
@@ -122,7 +123,7 @@ fn workload<'a>(
     home: &'a RegionView,
 ) -> Result<(Workload<'a>, &'a ClusterName, &'a str), ApiError> {
     let (candidates, cluster, session) = match &image_use.workload {
-        // Tasks share a download, which continues if the one that began it is stopped.
+        // Accept stopped tasks too: tasks share a download, which continues if the task that started it is stopped.
         Some(pb::image_use::Workload::TaskId(id)) => {
             let (task, definition) = validate::find_even_stopped(&image_use.container_instance_id, id, home)?;
             (

@@ -1,5 +1,5 @@
-//! What a container is given at its start that stands nowhere in its definition: secrets, environment files, options of
-//! its log driver, and the credentials for its image.
+//! Resolves the values that a container definition only refers to: secrets, environment files, secret log options and
+//! registry credentials. Agents fetch them when the container starts.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,16 @@ use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::services::s3::limits::TASK_FILE_BYTES;
 
-/// How the ECS agent begins what it says.
+/// The prefix of the ECS agent's error message when it cannot retrieve a secret.
 const FAILED: &str = "unable to pull secrets or registry auth: execution resource retrieval failed";
 const ENVIRONMENT_FILES: &str = "failed to download env files";
 const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 
-/// Where what a definition refers to may be, and who reads it.
+/// The context for resolving a task definition's references: the views to search, and the role that reads the values.
 pub(super) struct Places<'a> {
     /// The region of the task.
     pub(super) home: &'a RegionView,
-    /// All regions.
+    /// The view of the whole installation, with all regions.
     pub(super) deployment: &'a View,
     /// The task's execution role, if it has one.
     pub(super) role: Option<ExecutionRole<'a>>,
@@ -48,7 +48,7 @@ impl Places<'_> {
         reference::resolve_credentials(reference, &view)
     }
 
-    /// The region that has it, if the execution role may read it.
+    /// Checks that the execution role may read `reference`, and returns the region that holds it.
     fn of(&self, reference: &str, source: &Source<'_>) -> Result<RegionView, String> {
         match (&self.role, self.record) {
             (Some(role), _) => role.check(source)?,
@@ -62,7 +62,8 @@ impl Places<'_> {
 // === impl Shared ===
 
 impl Shared {
-    /// Everything that this container refers to. A reference to nothing fails the whole.
+    /// Resolves all secrets, files and credentials that a container refers to. Fails if any reference cannot be
+    /// resolved.
     pub(super) async fn container_secrets(
         &self,
         container: &str,
@@ -97,7 +98,8 @@ impl Shared {
         })
     }
 
-    /// The text of a file: an S3 object, or else the parameter or secret that the reference names. `step` begins its errors.
+    /// Reads the file that `reference` names: an S3 object, a parameter or a secret. `step` is the prefix of error
+    /// messages.
     async fn file(&self, reference: &str, step: &str, places: &Places<'_>) -> Result<String, Status> {
         let (source, in_step) =
             (Source::of_file(reference), |text: String| text.replace(ENVIRONMENT_FILES, step));
@@ -111,7 +113,7 @@ impl Shared {
             Box::pin(self.object_text((found.bucket_name, found.key), found.object, TASK_FILE_BYTES)).await;
         text.map_err(|error| match error {
             Error::Refused(error) => failed(&format!("{step}: {reference}: {error}")),
-            // The agent tries again.
+            // Other errors are transient, and the agent retries.
             other => other.into(),
         })
     }
@@ -164,15 +166,15 @@ fn change<'a>(
     overrides?.container_overrides.iter().find(|change| change.name() == container.name())
 }
 
-/// The secrets of a container, without those in whose place the task's overrides put a value: somebody typed that for this
-/// task.
+/// Returns the container's secrets, except those whose variable the task's overrides set. An explicit override wins
+/// over a secret.
 fn wanted(container: &ecs::ContainerDefinition, overrides: Option<&ecs::TaskOverride>) -> Vec<ecs::Secret> {
     let typed = change(container, overrides).map(|change| &*change.environment).unwrap_or_default();
     let is_typed = |secret: &&ecs::Secret| typed.iter().any(|pair| pair.name() == secret.name());
     container.secrets.iter().filter(|secret| !is_typed(secret)).cloned().collect()
 }
 
-/// The files of the task's overrides, or those of the definition when there are none.
+/// Returns the environment files of the container's override, or of its definition if the override has none.
 fn files<'a>(
     container: &'a ecs::ContainerDefinition,
     overrides: Option<&'a ecs::TaskOverride>,
@@ -191,7 +193,8 @@ fn failed(text: &str) -> Status {
     Status::new(Code::FailedPrecondition, format!("{FAILED}: {text}"))
 }
 
-/// What files say together: in one file the last of equal names counts, of several files the first that has the name.
+/// Merges environment files. Within a file, the last value of a variable wins. Across files, the first file that sets
+/// it wins.
 fn file_variables(texts: &[String]) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     for text in texts {

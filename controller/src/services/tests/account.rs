@@ -1,4 +1,4 @@
-//! Tags of resources, and settings of the account.
+//! Tests of ECS resource tags and account settings.
 
 mod setting;
 mod tag;

@@ -1,4 +1,4 @@
-//! What the command line asks for.
+//! Tests of the admin API, which the CLI calls, and fakes for its dependencies.
 
 use berth_model::core::id::InstanceId;
 use berth_model::core::time::Timestamp;
@@ -35,16 +35,16 @@ pub(super) use keys::COVERED as KEYS;
 pub(super) use names::COVERED as NAMES;
 pub(super) use security_groups::COVERED as SECURITY_GROUPS;
 
-/// Two controllers, of which either can be taken out, but the second only when nobody looks.
+/// A fake Raft membership of two controllers. Removing `0a` succeeds, and removing `0b` is rejected.
 pub(super) struct Controllers;
 
-/// One reconciler.
+/// A fake that reports the status of one reconciler.
 pub(super) struct Loops;
 
-/// What there is of every log group.
+/// The size that the fake log archive reports for every log group.
 pub(super) const LOG_BYTES: i64 = 77;
 
-/// An agent that says what it was asked.
+/// A fake agent that echoes each request in its response. It also fakes the log archive and the proxies.
 pub(super) struct Output;
 
 #[async_trait]
@@ -79,7 +79,7 @@ impl Reconcilers for Loops {
     }
 }
 
-/// What archives is for tests with disks.
+/// A stub that stores nothing. Tests with real disks cover the log archive.
 #[async_trait]
 impl LogArchive for Output {
     async fn store(&self, _: peer::StoreLogsRequest) -> Result<(), Unavailable> {
@@ -121,7 +121,7 @@ impl LogSource for Output {
     }
 }
 
-/// A command that gives back what it is given, and ends with 3 when that ends.
+/// Fakes a command that echoes its input, and exits with 3 at the end of the input.
 #[async_trait]
 impl ConduitSource for Output {
     async fn open(

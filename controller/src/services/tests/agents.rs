@@ -1,4 +1,4 @@
-//! What agents of ECS ask and report, and commands in containers.
+//! Tests of the ECS operations that Amazon's container agent calls, and of ExecuteCommand.
 
 use berth_model::command::Command;
 use berth_model::core::id::TaskId;
@@ -15,7 +15,7 @@ fn client(controller: &Controller) -> StateChangesClient<Signed> {
     StateChangesClient::new(controller.signed())
 }
 
-/// A task whose container `web` runs.
+/// Starts a task, reports its container `web` as running, and returns the task's id.
 async fn running(controller: &Controller) -> String {
     controller.define(small_definition("web")).await;
     controller.join("a").await;
@@ -24,7 +24,7 @@ async fn running(controller: &Controller) -> String {
     id.to_string()
 }
 
-/// One in which commands may be run.
+/// Starts a running task with ECS Exec enabled, and returns its id.
 pub(super) async fn enabled(controller: &Controller) -> String {
     controller.define(small_definition("web")).await;
     controller.join("a").await;

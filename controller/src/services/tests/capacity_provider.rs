@@ -1,4 +1,4 @@
-//! Capacity providers.
+//! Tests of the ECS capacity provider operations.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::capacity_providers_client::CapacityProvidersClient;

@@ -1,4 +1,4 @@
-//! Clusters.
+//! Tests of the ECS cluster operations.
 
 use berth_model::command::Command;
 use berth_model::ecs::cluster::ClusterStatus;

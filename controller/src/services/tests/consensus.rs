@@ -1,4 +1,5 @@
-//! A log of one: commands are applied as they come, and tests say what happens between validating and proposing.
+//! A single-node fake of Raft. It applies commands at once, and tests can script what happens between validation and
+//! proposal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,22 +18,22 @@ use crate::api::{Basis, Condition, Consensus, ProposeError};
 use crate::error::Unavailable;
 use crate::feed::Views;
 
-/// The log and the state.
+/// A single-node fake of [`Consensus`] that holds the log and the state in memory.
 pub(super) struct Single {
     clock: Clock,
     views: watch::Sender<View>,
     script: Mutex<Script>,
 }
 
-/// What is to happen to the next proposals and reads.
+/// The scripted races and failures for upcoming proposals and reads.
 #[derive(Default)]
 struct Script {
     before: VecDeque<Vec<Command>>,
     failures: VecDeque<ProposeError>,
     without_leader: bool,
-    /// The term that is believed to go on, and the one that does.
+    /// The term in which this controller believes it leads, and the actual current term.
     leads: Option<(u64, u64)>,
-    /// What the local state lacks until the leader is asked.
+    /// Committed commands that the local state lacks until the next linearizable read.
     unseen: Vec<Command>,
     proposed: Vec<Envelope>,
 }
@@ -61,28 +62,28 @@ impl Single {
         applied.reply.map(|outcome| (revision, outcome)).map_err(ProposeError::Rejected)
     }
 
-    /// Others are faster than the next proposals: these commands go before the first of them, before the second, and
-    /// so on.
+    /// Simulates concurrent writers. The commands of the first round are applied just before the next proposal, those
+    /// of the second round before the proposal after it, and so on.
     pub(super) fn outrun(&self, rounds: impl IntoIterator<Item = Vec<Command>>) {
         self.script.lock().before.extend(rounds);
     }
 
-    /// The next proposal fails so.
+    /// Makes the next proposal fail with `error`.
     pub(super) fn fail(&self, error: ProposeError) {
         self.script.lock().failures.push_back(error);
     }
 
-    /// Reads find no leader from now on.
+    /// Makes all later linearizable reads fail because there is no leader.
     pub(super) fn lose_leader(&self) {
         self.script.lock().without_leader = true;
     }
 
-    /// From now on one term is believed to go on, and another does.
+    /// Makes this controller believe that it leads in term `believed`, while the actual term is `term`.
     pub(super) fn lead(&self, believed: u64, term: u64) {
         self.script.lock().leads = Some((believed, term));
     }
 
-    /// From now on this is a follower that trusts its view, although this command was committed meanwhile.
+    /// Makes this controller a lagging follower: `command` is committed, but missing from the local view.
     pub(super) fn lag(&self, command: Command) {
         self.script.lock().unseen.push(command);
     }
@@ -92,7 +93,7 @@ impl Single {
         unseen.into_iter().for_each(|command| drop(self.apply(command)));
     }
 
-    /// Everything that was applied.
+    /// Returns all commands that have been applied.
     pub(super) fn proposed(&self) -> Vec<Envelope> {
         self.script.lock().proposed.clone()
     }

@@ -1,4 +1,4 @@
-//! Container instances and their attributes.
+//! Tests of the operations on container instances and their attributes.
 
 use berth_model::command::Command;
 use berth_proto::ecs::v1 as pb;

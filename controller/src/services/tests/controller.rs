@@ -1,4 +1,4 @@
-//! One controller that serves on the loopback, and clients of it.
+//! A test controller that listens on loopback, and gRPC clients for it.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -43,38 +43,38 @@ use crate::region::Regions;
 use crate::services;
 use crate::store::metrics::{MetricStore, OfRegion};
 
-/// When tests begin.
+/// The time on the manual clock at the start of each test.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 
-/// Small enough for a test to fill.
+/// A state size budget that is small enough for a test to fill.
 pub(super) const STATE_BUDGET_MIB: u64 = 4;
 
-/// A channel that signs.
+/// A gRPC channel that signs its requests.
 pub(super) type Signed = InterceptedService<Channel, Signer>;
 
-/// One controller.
+/// A single controller under test, with a fake Raft log and a manual clock.
 pub(super) struct Controller {
     pub(super) consensus: Arc<Single>,
     pub(super) identity: ClusterIdentity,
     pub(super) clock: Clock,
     pub(super) hand: ManualClock,
     pub(super) api: Api,
-    /// What the test's thread logs. Every test captures: a span that is first met on a thread that does not would be
-    /// off for all.
+    /// The log output of the test's thread. Every test captures logs, because `tracing` would disable a span for all
+    /// threads if it first met the span on a thread that does not capture.
     pub(super) logged: Captured,
     registry: Registry,
     channel: Channel,
     shutdown: Shutdown,
 }
 
-/// An authority that identity providers have their certificates from, and who trusts it.
+/// The CA that issues the certificates of test identity providers, and a TLS connector that trusts it.
 pub(super) static PROVIDERS: LazyLock<(Authority, berth_process::net::Web)> = LazyLock::new(|| {
     let authority = Authority::generate("identity providers").expect("an authority");
     let web = berth_process::net::Web::new(Some(&authority.certificate_pem)).expect("it is trusted");
     (authority, web)
 });
 
-/// Metrics of one controller.
+/// A metric source that uses one local store, without replication.
 struct Measured(MetricStore);
 
 #[tonic::async_trait]
@@ -91,7 +91,7 @@ impl MetricSource for Measured {
 // === impl Controller ===
 
 impl Controller {
-    /// A controller after its bootstrap, with a cluster `default`.
+    /// Starts a bootstrapped controller that has the cluster `default`.
     pub(super) async fn start() -> Self {
         let controller = Self::unborn().await;
         controller.bootstrap();
@@ -100,7 +100,7 @@ impl Controller {
         controller
     }
 
-    /// A controller that has no state yet.
+    /// Starts a controller that has not been bootstrapped, so its state is empty.
     pub(super) async fn unborn() -> Self {
         let logged = capture();
         let (clock, hand) = Clock::manual(NOW_MS);
@@ -146,7 +146,7 @@ impl Controller {
         Self { consensus, identity, clock, hand, api, logged, registry, channel, shutdown }
     }
 
-    /// What the first controller proposes first.
+    /// Applies the `Bootstrap` command, which is the first command of a new installation.
     pub(super) fn bootstrap(&self) {
         let identity = &self.identity;
         let sealing_key = SealingKey::from_hex(&identity.sealing_key_hex).expect("a key");
@@ -173,18 +173,18 @@ impl Controller {
         self.consensus.view()
     }
 
-    /// An unsigned channel.
+    /// Returns a channel that does not sign its requests.
     pub(super) fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    /// A channel that signs with this key.
+    /// Returns a channel that signs its requests with `key`.
     pub(super) fn signed_by(&self, key: &berth_process::identity::AccessKey) -> Signed {
         let signer = Signer::new(&key.access_key_id, &key.secret_access_key, self.clock.clone());
         InterceptedService::new(self.channel(), signer)
     }
 
-    /// A channel that signs with the administrator's key.
+    /// Returns a channel that signs its requests with the administrator's key.
     pub(super) fn signed(&self) -> Signed {
         self.signed_by(&self.identity.admin_key)
     }
@@ -225,19 +225,19 @@ impl Controller {
         AdminClient::new(self.signed())
     }
 
-    /// Moves the clock.
+    /// Advances the manual clock.
     pub(super) fn pass(&self, seconds: u64) {
         self.hand.advance(Duration::from_secs(seconds));
     }
 
-    /// The metrics as a scrape sees them.
+    /// Returns the controller's metrics in the Prometheus text format.
     pub(super) fn metrics(&self) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("written into memory");
         text
     }
 
-    /// That an operation was called and answered or refused.
+    /// Asserts, from the API metrics, that `operation` was called with the outcome `kind`.
     pub(super) fn check_called(&self, operation: &str, kind: Kind) {
         let metrics = self.metrics();
         let of_operation = metrics
@@ -268,7 +268,7 @@ fn serve(routes: Routes, shutdown: &Shutdown) -> Channel {
     Connector::tcp(None).channel(&address)
 }
 
-/// The AWS name of the exception and the text of a refusal.
+/// Returns the AWS exception name and the message of a failed call. Panics if the call succeeded.
 pub(super) fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (String, String) {
     let status = answer.expect_err("refused");
     let reason = status.get_details_error_info().expect("every error has a reason");
@@ -276,12 +276,12 @@ pub(super) fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -
     (reason.reason, status.message().to_owned())
 }
 
-/// The AWS name of the exception of a refusal.
+/// Returns the AWS exception name of a failed call. Panics if the call succeeded.
 pub(super) fn exception<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> String {
     refusal(answer).0
 }
 
-/// The code of a refusal, and whether the caller is asked to try again.
+/// Returns the gRPC code of a failed call, and whether the error tells the client to retry.
 pub(super) fn code_and_retry<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (Code, bool) {
     let status = answer.expect_err("refused");
     (status.code(), status.get_details_retry_info().is_some())

@@ -1,4 +1,4 @@
-//! Every operation of the schema has a case in which it is answered, and one in which it is refused.
+//! Checks that every operation in the schema has a test case that succeeds and a test case that is rejected.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use berth_proto::DESCRIPTOR_SET;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 
-/// How a call ended.
+/// Whether a call succeeded or was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Answered,
     Refused,
 }
 
-/// Operations that have nothing to answer yet.
+/// Operations that need no successful test case in this suite.
 const NEVER_ANSWERED: [&str; 14] = [
     "ecs.AssociateGatewayWithCluster",
     "ecs.CreateExpressGatewayService",
@@ -31,7 +31,8 @@ const NEVER_ANSWERED: [&str; 14] = [
     "ecs.UpdateGateway",
 ];
 
-/// Packages whose services the API serves. Sessions and peers are others' to serve.
+/// The proto packages whose coverage is checked, with their short names. Agent sessions and peer calls are not part of
+/// the API.
 const PACKAGES: [(&str, &str); 4] = [
     ("berth.ecs.v1", "ecs"),
     ("berth.sts.v1", "sts"),
@@ -39,7 +40,7 @@ const PACKAGES: [(&str, &str); 4] = [
     ("berth.admin.v1", "admin"),
 ];
 
-/// Operations that take nothing and so have nothing to refuse.
+/// Operations that need no rejected test case, because they have no input to reject.
 const NEVER_REFUSED: [&str; 6] = [
     "admin.ListControllers",
     "admin.ResetClusterTime",

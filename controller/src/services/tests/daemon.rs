@@ -1,4 +1,5 @@
-//! Managed daemons over gRPC. Scheduling is tested in the model, and permissions in `tests/api/clients/daemons.py`.
+//! Tests of the managed daemon operations over gRPC. Scheduling is tested in the model, and permissions in
+//! `tests/api/clients/daemons.py`.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::capacity_providers_client::CapacityProvidersClient;
@@ -17,7 +18,7 @@ fn text(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Registers the next revision of `logs`, and returns its ARN.
+/// Registers the next revision of the daemon task definition `logs`, and returns its ARN.
 async fn register(controller: &Controller) -> Option<String> {
     let container = pb::DaemonContainerDefinition {
         name: text("main"),
@@ -38,7 +39,7 @@ async fn register(controller: &Controller) -> Option<String> {
         .daemon_task_definition_arn
 }
 
-/// Creates the daemon `logs` on the provider `pool`.
+/// Creates the daemon `logs` on the capacity provider `pool`.
 async fn create(controller: &Controller) -> pb::CreateDaemonResponse {
     let mut providers = CapacityProvidersClient::new(controller.signed());
     let group = pb::AutoScalingGroupProvider {

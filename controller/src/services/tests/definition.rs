@@ -1,4 +1,4 @@
-//! The service definitions agree with the schema and with each other.
+//! Tests that the service definitions agree with the schema and with each other.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What cases begin with: definitions, instances, tasks that were reported.
+//! Fixtures for API tests: task definitions, container instances, services and task reports.
 
 use berth_model::command::Command;
 use berth_model::core::id::{ClusterName, DeploymentId, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
@@ -14,7 +14,7 @@ use berth_proto::ecs::v1 as pb;
 
 use super::controller::{Controller, NOW_MS};
 
-/// A container definition that uses a little of everything.
+/// Returns a container definition with CPU and memory limits and a host port.
 pub(super) fn web_container() -> pb::ContainerDefinition {
     pb::ContainerDefinition {
         name: Some("web".into()),
@@ -31,7 +31,7 @@ pub(super) fn web_container() -> pb::ContainerDefinition {
     }
 }
 
-/// A definition of two containers, one of which takes a port of the host.
+/// Returns a task definition with two containers, one of which binds a host port.
 pub(super) fn web_definition() -> pb::RegisterTaskDefinitionRequest {
     let log = pb::ContainerDefinition {
         name: Some("log".into()),
@@ -48,7 +48,7 @@ pub(super) fn web_definition() -> pb::RegisterTaskDefinitionRequest {
     }
 }
 
-/// A definition of one container without a port of the host, so that many fit on an instance.
+/// Returns a task definition with one container and no host port, so that many tasks fit on an instance.
 pub(super) fn small_definition(family: &str) -> pb::RegisterTaskDefinitionRequest {
     let container = pb::ContainerDefinition {
         name: Some("main".into()),
@@ -72,7 +72,7 @@ pub(super) fn attribute(name: &str, value: &str) -> pb::Attribute {
     pb::Attribute { name: Some(name.to_owned()), value: Some(value.to_owned()), ..pb::Attribute::default() }
 }
 
-/// An offer of one core and 1 GiB.
+/// Returns a request that registers an instance with one core and 1 GiB of memory in `zone`.
 pub(super) fn offer(zone: &str) -> pb::RegisterContainerInstanceRequest {
     let resource = |name: &str, kind: &str| pb::Resource {
         name: Some(name.to_owned()),
@@ -104,7 +104,7 @@ pub(super) fn offer(zone: &str) -> pb::RegisterContainerInstanceRequest {
 // === impl Controller ===
 
 impl Controller {
-    /// Plans for a service until nothing is left to do now, as the leader would.
+    /// Runs a service's planner and applies its commands until nothing is left to do, as the leader would.
     pub(super) fn plan_service(&self, name: &str) {
         let (mut ids, policy) = (Ids::from_seed(9), Policy::default());
         let now = Timestamp::from_unix_ms(NOW_MS);
@@ -117,14 +117,14 @@ impl Controller {
         }
     }
 
-    /// Registers a definition and returns its ARN.
+    /// Registers a task definition and returns its ARN.
     pub(super) async fn define(&self, definition: pb::RegisterTaskDefinitionRequest) -> String {
         let answer = self.task_definitions().register_task_definition(definition).await.expect("registered");
         let definition = answer.into_inner().task_definition.expect("rendered");
         definition.task_definition_arn.expect("named")
     }
 
-    /// Registers an instance of `default` and returns its id.
+    /// Registers a container instance in the cluster `default` and returns its id.
     pub(super) async fn join(&self, zone: &str) -> InstanceId {
         let answer = self.instances().register_container_instance(offer(zone)).await.expect("registered");
         let arn = answer.into_inner().container_instance.and_then(|instance| instance.container_instance_arn);
@@ -132,7 +132,7 @@ impl Controller {
         arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("an id")
     }
 
-    /// Runs a task of a family in `default`.
+    /// Runs one task of `family` in the cluster `default`.
     pub(super) async fn run(&self, family: &str) -> pb::Task {
         let request =
             pb::RunTaskRequest { task_definition: Some(family.to_owned()), ..pb::RunTaskRequest::default() };
@@ -141,7 +141,7 @@ impl Controller {
         answer.tasks.pop().expect("one task")
     }
 
-    /// Makes a service of a family in `default`.
+    /// Creates a service that runs `family` in the cluster `default`.
     pub(super) async fn serve(&self, name: &str, family: &str, desired_count: i32) -> pb::Service {
         let request = pb::CreateServiceRequest {
             service_name: Some(name.to_owned()),
@@ -153,7 +153,7 @@ impl Controller {
         answer.into_inner().service.expect("rendered")
     }
 
-    /// A service in the state.
+    /// Returns the stored service with this name in the cluster `default`.
     pub(super) fn service_named(&self, name: &str) -> std::sync::Arc<Service> {
         let key = ServiceKey { cluster: ClusterName::new("default"), name: ServiceName::new(name) };
         self.view().service(&key).cloned().expect("made")
@@ -179,7 +179,7 @@ impl Controller {
         id
     }
 
-    /// Reports a task as its agent does.
+    /// Reports a task's observed state, as its agent would.
     pub(super) fn report(&self, id: TaskId, observed: Observed) {
         let view = self.view();
         let task = view.task(id).expect("started");
@@ -189,13 +189,13 @@ impl Controller {
         self.consensus.apply(command).expect("reported");
     }
 
-    /// Reports that every container of a task is in this status.
+    /// Reports that a task has this status, without details of its containers.
     pub(super) fn report_status(&self, id: TaskId, status: TaskStatus) {
         self.report(id, Observed { last_status: status, ..Observed::default() });
     }
 }
 
-/// A task that nobody owns and that needs nothing.
+/// Returns a standalone task that reserves no resources.
 pub(super) fn standalone(id: TaskId, instance: InstanceId) -> Task {
     Task {
         id,
@@ -224,7 +224,7 @@ pub(super) fn standalone(id: TaskId, instance: InstanceId) -> Task {
     }
 }
 
-/// What an agent reports of the container `web` that runs.
+/// Returns an agent's report of a running container named `web`.
 pub(super) fn running_web() -> ContainerObservation {
     ContainerObservation {
         name: "web".into(),
@@ -245,13 +245,13 @@ pub(super) fn running_web() -> ContainerObservation {
     }
 }
 
-/// The id of a task, of its message.
+/// Parses a task's id from the ARN in its API message.
 pub(super) fn id_of(task: &pb::Task) -> TaskId {
     let arn = task.task_arn.as_deref().expect("named");
     arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("an id")
 }
 
-/// The deployment of an id as the API shows it.
+/// Returns the id of the first deployment in a service's API message.
 pub(super) fn deployment_of(service: &pb::Service) -> DeploymentId {
     let id = service.deployments.first().and_then(|deployment| deployment.id.as_deref());
     id.and_then(|id| id.parse().ok()).expect("a deployment")

@@ -1,10 +1,12 @@
-//! Requests that are generated from the schema, for every service, cause no panic and break no invariant.
+//! Fuzzes every service with requests generated from the schema, and checks that none causes a panic or breaks an
+//! invariant.
 //!
-//! Each round creates resources with the valid requests of `generated/seeds.txt`, and then calls every operation with mutated
-//! requests. They go through the real handlers, validation and `apply`, which checks the invariants after every command. After
-//! each round the snapshot is read back and the log is replayed.
+//! Each round creates resources with the valid requests of `generated/seeds.txt`, and then calls every operation with
+//! mutated requests. They go through the real handlers, validation and `apply`, which checks the invariants after every
+//! command. After each round the snapshot is read back and the log is replayed.
 //!
-//! `BERTH_SEEDS=N` runs N seeds. `BERTH_RECORD=LEVEL` runs at that feature level, and adds the first seed's log to the model's recordings.
+//! `BERTH_SEEDS=N` runs N seeds. `BERTH_RECORD=LEVEL` runs at that feature level, and adds the first seed's log to the
+//! model's recordings.
 
 mod requests;
 
@@ -46,10 +48,10 @@ const SKIPPED: [&str; 5] = [
 struct Run {
     seed: u64,
     controller: Controller,
-    /// CloudFormation's handlers need one to exist.
+    /// Held only because CloudFormation's handlers need a `Client` to exist.
     _client: Client,
     generator: Generator,
-    /// By path, the requests that succeeded or got a new error. Mutations start from them.
+    /// The requests that succeeded or produced a new error, by gRPC method path. Mutations start from them.
     corpus: BTreeMap<String, Vec<DynamicMessage>>,
     errors: BTreeSet<(String, String)>,
     succeeded: BTreeSet<String>,
@@ -96,7 +98,7 @@ fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
-/// The operations that users call. Deletes come last, so that the others have resources to work on.
+/// Returns the operations that users call. Deletes come last, so that the other operations have resources to work on.
 fn operations() -> Vec<MethodDescriptor> {
     let mut methods: Vec<_> =
         POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
@@ -158,7 +160,8 @@ impl Run {
                 }
                 Err(error) => Err(error),
             };
-            // Later rounds find the global resources of the first, as its mutations left them.
+            // Only the first round must succeed. Later rounds find the global resources that the first round created
+            // and mutated.
             if let Err(error) = outcome
                 && region == REGIONS[0]
             {
@@ -171,7 +174,7 @@ impl Run {
     }
 
     async fn mutate(&mut self, method: &MethodDescriptor, region: &str) {
-        // This refills the rate limit.
+        // Advance the clock to refill the rate limiter.
         self.controller.pass(1);
         for _ in 0..CALLS_PER_OPERATION {
             let corpus = self.corpus.get(&path(method)).map_or(&[][..], Vec::as_slice);

@@ -1,4 +1,4 @@
-//! Who is let in, and how far.
+//! Tests of authentication, and of which calls each kind of key may make.
 
 use berth_model::command::Command;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
@@ -18,7 +18,7 @@ use super::controller::{Controller, NOW_MS, exception, refusal};
 use super::fixture::offer;
 use crate::api::auth::SealingKey;
 
-/// Lists clusters with this `authorization`.
+/// Calls ListClusters with this `authorization` metadata value.
 async fn list_with(controller: &Controller, authorization: Option<String>) -> Result<(), Status> {
     let mut request = Request::new(pb::ListClustersRequest::default());
     if let Some(value) = authorization {

@@ -1,4 +1,4 @@
-//! What every call goes through: ids, reasons, bounds, traces; and calls that come in-process.
+//! Tests of the API middleware (request ids, error reasons, concurrency limits, tracing), and of in-process calls.
 
 use berth_model::command::Command;
 use berth_model::core::error::{ApiError, Exception};
@@ -108,7 +108,7 @@ async fn a_majority_is_asked_only_where_the_log_does_not_tell() {
     assert_eq!(code_and_retry(client.create_cluster(named("other")).await), (Code::Unavailable, true));
     controller.consensus.lead(2, 2);
     client.create_cluster(named("new")).await.unwrap();
-    // Another leader may have made it.
+    // Without a quorum, "not found" cannot be trusted: another leader may have created the cluster.
     assert_eq!(code_and_retry(client.delete_cluster(unknown()).await), (Code::Unavailable, true));
 }
 

@@ -1,4 +1,4 @@
-//! Log groups.
+//! Tests of the log group operations.
 
 use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::logs_client::LogsClient;

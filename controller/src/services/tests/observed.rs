@@ -1,4 +1,4 @@
-//! The metrics that come of what agents and proxies say.
+//! Tests of the CloudWatch metrics that are derived from agents' samples and proxies' reports.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::services::cloudwatch::collect::Seen;
 
 const MINUTE: u32 = 29_000_000;
 
-/// A service `web` with a task, whose port others reach as `shop`.
+/// Enables Container Insights, and creates the service `web`, which Service Connect exposes as `shop`.
 async fn make(controller: &Controller) {
     let settings = vec![pb::ClusterSetting {
         name: Some(pb::ClusterSettingName::ContainerInsights.into()),

@@ -1,4 +1,4 @@
-//! Every operation of the schema declares its permissions, and is denied to a caller without any.
+//! Tests that every operation in the schema declares its permissions, and is denied to a caller that has none.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use super::controller::{Controller, Signed, exception, refusal};
 use crate::api::auth::{self, Principal};
 use crate::services;
 
-/// What a caller without rights may call, and why.
+/// The operations that a caller without permissions may call, each with the reason.
 const NOT_DENIED: &[(&str, &str)] = &[
     ("GetCallerIdentity", "it returns only the caller's own name"),
     ("WhoAmI", "the same, with the caller's own policies"),
@@ -75,7 +75,7 @@ async fn every_grpc_operation_is_denied_to_a_caller_without_rights() {
     let nobody = assume(&controller, "nobody").await;
     let mut allowed = Vec::new();
     for (path, method) in methods() {
-        // One empty message.
+        // The body is one empty gRPC message: a five-byte frame header.
         let request = http::Request::post(&path).header("content-type", "application/grpc");
         let request = request.body(tonic::body::Body::new(Full::new(Bytes::from_static(&[0; 5])))).unwrap();
         let response = nobody.clone().oneshot(request).await.unwrap();
@@ -127,7 +127,7 @@ cases!(
         Answered,
         roles_of_an_upgraded_cluster_are_audited_until_they_are_enforced,
         async |controller| {
-            // The level of format 2.
+            // Start at feature level 11, the level of data format 2, at which IAM policies are not enforced.
             controller.consensus.apply(Command::RaiseLevel(11)).unwrap();
             deny_all_role(&controller, "old").await;
             let mut old = ClustersClient::new(assume(&controller, "old").await);
@@ -146,7 +146,7 @@ cases!(
             assert_eq!(mode.into_inner().audited_role_count, 0);
             let (_, message) = refusal(old.list_clusters(list()).await);
             assert!(message.contains("ecs:ListClusters on resource: * with an explicit deny"), "{message}");
-            // A later upgrade does not begin audit mode again.
+            // A later upgrade does not put the role back into audit mode.
             controller.consensus.apply(Command::RaiseLevel(LEVEL + 1)).unwrap();
             assert_eq!(controller.view().role_mode("old"), Mode::Enforced);
             access.update_access_mode(change(admin::AccessModeChange::Audit, &["old"])).await.unwrap();
@@ -219,7 +219,7 @@ async fn deny_all_role(controller: &Controller, name: &str) {
         .unwrap();
 }
 
-/// A channel that signs with a session of the role.
+/// Assumes `role`, and returns a channel that signs requests with the session's credentials.
 async fn assume(controller: &Controller, role: &str) -> Signed {
     let request = sts::AssumeRoleRequest {
         role_arn: Some(format!("arn:aws:iam::000000000000:role/{role}")),

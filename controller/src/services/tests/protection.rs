@@ -1,4 +1,4 @@
-//! Protection of tasks from scale-in.
+//! Tests of task scale-in protection.
 
 use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;
@@ -26,7 +26,7 @@ async fn get(controller: &Controller, tasks: &[String]) -> pb::GetTaskProtection
     client(controller).get_task_protection(request).await.expect("answered").into_inner()
 }
 
-/// A running task of a service.
+/// Creates a service with one running task, and returns the task's id.
 async fn task_of_a_service(controller: &Controller) -> String {
     controller.define(small_definition("web")).await;
     let instance = controller.join("a").await;

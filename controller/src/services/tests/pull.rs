@@ -1,4 +1,4 @@
-//! Which repositories an agent may read.
+//! Tests of which image repositories an agent may read.
 
 use berth_model::command::Command;
 use berth_model::ecs::container_instance::ContainerInstance;

@@ -1,4 +1,4 @@
-//! Explanations, drains and moves.
+//! Tests of the scheduling API: placement explanations, drains and rebalancing.
 
 use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as ecs;

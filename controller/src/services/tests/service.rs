@@ -1,4 +1,4 @@
-//! Services.
+//! Tests of the ECS service operations.
 
 use berth_model::command::Command;
 use berth_model::ecs::command::{AdvanceService, ServiceUpdate};
@@ -43,7 +43,7 @@ async fn described(controller: &Controller, name: &str) -> pb::Service {
     answer.services.into_iter().next().unwrap()
 }
 
-/// What the planner records.
+/// Returns an `AdvanceService` command, as the service planner proposes it, with no changes filled in.
 fn advance(controller: &Controller, name: &str) -> AdvanceService {
     let service = controller.service_named(name);
     AdvanceService {
@@ -59,7 +59,7 @@ fn advance(controller: &Controller, name: &str) -> AdvanceService {
     }
 }
 
-/// Another controller's update of the same service.
+/// Returns a competing update of the service, as if from another controller.
 fn rival_update(controller: &Controller, name: &str, generation: u64) -> Command {
     Command::UpdateService(Box::new(ServiceUpdate {
         key: controller.service_named(name).key.clone(),

@@ -1,4 +1,4 @@
-//! Service deployments and service revisions.
+//! Tests of the operations on service deployments and service revisions.
 
 use berth_model::command::Command;
 use berth_model::ecs::command::{AdvanceService, RolloutStep};
@@ -10,7 +10,7 @@ use super::cases;
 use super::controller::{Controller, exception, refusal};
 use super::fixture::small_definition;
 
-/// The service `web` with two revisions, the first of which worked.
+/// Creates the service `web` with two deployments: the first has succeeded, and the second is in progress.
 async fn deployed_twice(controller: &Controller) {
     controller.define(small_definition("small")).await;
     controller.serve("web", "small", 1).await;
@@ -188,7 +188,7 @@ cases!(
     }),
 );
 
-/// Going back, which the ECS API has no word for.
+/// Tests of RollBackService, which the ECS API does not have.
 pub(super) mod back {
     use super::super::cases;
     use super::super::controller::exception;

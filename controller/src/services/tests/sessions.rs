@@ -1,4 +1,4 @@
-//! What clients do with the sessions of ExecuteCommand.
+//! Tests of starting, resuming and terminating Session Manager sessions.
 
 use berth_proto::ssm::v1 as pb;
 use berth_proto::ssm::v1::sessions_client::SessionsClient;

@@ -1,4 +1,4 @@
-//! A state that is over its budget does not grow by request, and everything else goes on.
+//! Tests that a state over its size budget rejects requests that add to it, while everything else keeps working.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -14,7 +14,7 @@ fn large_definition() -> pb::RegisterTaskDefinitionRequest {
     definition
 }
 
-/// Registers revisions until one is rejected.
+/// Registers task definition revisions until one is rejected, and returns the exception name and message.
 async fn fill(controller: &Controller) -> (String, String) {
     for _ in 0..200 {
         let response = controller.task_definitions().register_task_definition(large_definition()).await;
@@ -70,7 +70,7 @@ async fn deleting_makes_room() {
     let task_definitions = controller.view().task_definitions().take(3).map(|it| it.key.clone()).collect();
     let forget = berth_model::command::Forget { task_definitions, ..Default::default() };
     controller.consensus.apply(berth_model::command::Command::Forget(forget)).unwrap();
-    // Until the next measurement is due.
+    // Advance time until the state's size is measured again.
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(600)).await;
     tokio::time::resume();

@@ -1,4 +1,4 @@
-//! Who the caller is, and credentials that end.
+//! Tests of STS: the caller's identity and temporary credentials.
 
 use axum::routing::get;
 use base64::Engine as _;
@@ -98,7 +98,7 @@ cases!(
         chained.extensions_mut().insert(held);
         let next = controller.api.handlers().assume_role(chained).await.unwrap().into_inner();
         assert!(holder(&controller, &next.credentials.unwrap()).is_some(), "a role after a role");
-        // Without the role there is nobody who lets him in.
+        // Deleting the role invalidates the credentials of its sessions.
         controller.consensus.apply(Command::DeleteRole("deploy".into())).unwrap();
         assert!(holder(&controller, &made).is_none());
     }),
@@ -129,7 +129,7 @@ fn role(name: &str, session: &str) -> pb::AssumeRoleRequest {
     }
 }
 
-/// Who holds these credentials, if anybody does.
+/// Returns the principal that these credentials authenticate as, or `None` if they are invalid.
 fn holder(controller: &Controller, made: &pb::Credentials) -> Option<Principal> {
     let (id, token) = (made.access_key_id(), Some(made.session_token()));
     let held = controller.api.authenticator().credentials(id, token, controller.clock.unix_ms());
@@ -140,7 +140,7 @@ fn another_key() -> String {
     Authority::generate("others").expect("a key").key_pem
 }
 
-/// An identity provider that signs with this key.
+/// A fake OpenID Connect provider that signs its tokens with `key`.
 #[derive(Clone)]
 struct Provider {
     place: String,
@@ -148,7 +148,7 @@ struct Provider {
 }
 
 impl Provider {
-    /// One that serves its key, for as long as the test's runtime lives.
+    /// Starts a provider that serves its public key over HTTPS until the test's runtime shuts down.
     async fn start() -> Self {
         let key = another_key();
         let certificate = PROVIDERS.0.issue(&["127.0.0.1".to_owned()]).expect("a certificate");
@@ -168,7 +168,8 @@ impl Provider {
         Self { place, key }
     }
 
-    /// Makes the provider, and a role that lets these subjects in.
+    /// Registers the provider in IAM, and creates the role `deploy`, which trusts subjects that match the pattern
+    /// `subjects`.
     async fn make_known(&self, controller: &Controller, subjects: &str) {
         let request = iam::CreateOpenIdConnectProviderRequest {
             url: Some(format!("https://{}", self.place)),
@@ -191,7 +192,7 @@ impl Provider {
         RolesClient::new(controller.signed()).create_role(request).await.expect("made");
     }
 
-    /// What somebody asks with whom the provider knows by this name, for so many seconds more.
+    /// Returns an AssumeRoleWithWebIdentity request with a token for `subject` that expires in `seconds`.
     fn visit(&self, subject: &str, seconds: i64) -> pb::AssumeRoleWithWebIdentityRequest {
         let until = NOW_MS / 1_000 + seconds;
         let claims = serde_json::json!({

@@ -1,4 +1,4 @@
-//! Tasks.
+//! Tests of the ECS task operations.
 
 use berth_model::command::Command;
 use berth_model::core::id::{InstanceId, TaskId};
@@ -171,7 +171,7 @@ cases!(
     (RunTask, Answered, room_taken_by_another_meanwhile_is_looked_for_elsewhere, async |controller| {
         controller.define(web_definition()).await;
         let first = controller.join("a").await;
-        // Before the task gets there, another takes the port, and a second instance joins.
+        // Between validation and proposal, a rival task takes the host port and a second instance joins.
         let view = controller.view();
         let second =
             ContainerInstance { id: InstanceId::new(7), ..(**view.instance(first).unwrap()).clone() };

@@ -1,4 +1,4 @@
-//! Task definitions.
+//! Tests of the ECS task definition operations.
 
 use berth_model::command::Command;
 use berth_proto::ecs::v1 as pb;
@@ -24,7 +24,7 @@ fn delete(references: &[&str]) -> pb::DeleteTaskDefinitionsRequest {
     }
 }
 
-/// What another controller's registration of the next revision looks like in the log.
+/// Returns the command that another controller would propose to register this revision of `web`.
 fn registration(controller: &super::controller::Controller, revision: u32) -> Command {
     let view = controller.view();
     let mut definition = (**view.task_definition(&"web:1".parse().unwrap()).unwrap()).clone();

@@ -1,4 +1,4 @@
-//! Task sets.
+//! Tests of the ECS task set operations.
 
 use berth_proto::ecs::v1 as pb;
 

@@ -1,4 +1,5 @@
-//! Gateways and Express services where none exist: each operation returns an error of ECS, or an empty result.
+//! Tests that the gateway and Express service operations return an ECS error or an empty result when no such resource
+//! exists.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::express_gateway_services_client::ExpressGatewayServicesClient;

@@ -1,4 +1,4 @@
-//! One request to an agent about a volume, as a stream of bytes in each direction.
+//! Sends one volume request to an agent, with a stream of bytes in each direction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,25 +17,27 @@ use tokio::time::timeout;
 use crate::api::handlers::Shared;
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 
-/// How long an agent or a client may be silent. An agent that is working sends a heartbeat every few seconds.
+/// How long an agent or a client may send nothing during a volume transfer. A busy agent sends a heartbeat every few
+/// seconds.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How much of an agent's error output is stored.
+/// The maximum number of bytes of an agent's error output that are stored.
 const ERROR_BYTES: usize = 1_000;
 
-/// Bytes, and the failure that ends them early.
+/// A stream of byte chunks, which a `Failure` ends early.
 pub(super) type Bytes = BoxStream<'static, Result<Vec<u8>, Failure>>;
 
-/// Why a step of an operation failed.
+/// Why a step of a volume operation failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// A retry may succeed.
+    /// A transient failure: a retry may succeed.
     #[error("{0}")]
     Temporary(String),
     #[error("{0}")]
     Permanent(String),
 }
 
-/// Sends `input` to an action on a host's copy of a volume, and returns the output. Dropping that cancels the action.
+/// Runs `action` on a host's copy of a volume with `input`, and returns the output stream. Dropping that stream cancels
+/// the action.
 pub(super) fn open(
     shared: &Arc<Shared>,
     host: InstanceId,
@@ -77,7 +79,8 @@ pub(super) fn open(
     output.boxed()
 }
 
-/// Returns only if the input fails. Dropping the sender would tell the agent that the request was abandoned.
+/// Forwards `input` to the agent, and returns only if the input fails. It holds the sender after the input ends,
+/// because dropping it would signal to the agent that the request was abandoned.
 async fn feed(mut input: Bytes, sender: mpsc::Sender<agent::ConduitInput>) -> Failure {
     loop {
         let next = match input.next().await {

@@ -1,4 +1,5 @@
-//! Carrying out a move, backup, restore or deletion. Each step is in the log before the next begins, and may be repeated.
+//! Runs a volume move, backup, restore or deletion. Each step is committed to the Raft log before the next begins, and
+//! is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,18 @@ use super::access::{self, Bytes, Failure};
 use crate::api::ProposeError;
 use crate::api::handlers::Shared;
 
-/// How often progress is recorded, which also shows the leader that the operation is alive.
+/// How often a volume operation records its progress, which also shows the leader that it is still running.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(200);
-/// How long tasks may take to stop.
+/// How long the tasks that use the volume may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The waits before retries. Together they outlast a leader election and an agent's reconnection.
+/// The delays before successive retries. Together they outlast a leader election and an agent's reconnection.
 const RETRY_SECONDS: [u64; 4] = [1, 2, 4, 8];
-/// How long a move waits for its source to come back, to remove the old copy. Tasks already run on the new one.
+/// How long a move waits for an unreachable source host, in order to remove the old copy. Tasks already run on the new
+/// copy.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// An operation that this controller works on.
+/// A volume operation that this controller is running.
 pub(super) struct Job {
     shared: Arc<Shared>,
     region: Option<Region>,
@@ -40,7 +42,7 @@ pub(super) struct Job {
 // === impl Job ===
 
 impl Job {
-    /// The job for a volume's operation in progress.
+    /// Creates the job for a volume's operation in progress. Returns `None` if there is no such operation.
     pub(super) fn of(shared: &Arc<Shared>, view: &State, volume: &Volume) -> Option<Self> {
         let operation = volume.active_operation()?.clone();
         let all = view.volumes_in(&volume.cluster);
@@ -59,17 +61,18 @@ impl Job {
         self.shared.parts.consensus.view().in_region(self.region.as_ref())
     }
 
-    /// Its volumes as they are in this view.
+    /// Returns the job's volumes in their state in `view`.
     pub(super) fn volumes<'a>(&'a self, view: &'a State) -> impl Iterator<Item = &'a Volume> {
         self.volumes.iter().filter_map(|volume| view.volume(&volume.cluster, &volume.name))
     }
 
-    /// Does the leader's part: a move or deletion, or the end of a backup or restore whose client is gone.
+    /// Runs the leader's part of the operation: performs a move or deletion, or ends a backup or restore whose client
+    /// has disconnected.
     pub(super) async fn resume(&self) -> Result<(), Failure> {
         match self.operation.kind {
             Kind::Move => self.supervise(Box::pin(self.move_all())).await,
             Kind::Delete => self.supervise(Box::pin(self.delete())).await,
-            // The files have been replaced already.
+            // The restore has already replaced the files, so complete it instead of failing it.
             Kind::Restore if self.operation.phase >= Phase::Verified => {
                 self.supervise(Box::pin(self.bind_restored())).await
             }
@@ -143,7 +146,8 @@ impl Job {
             let Some(operation) = volume.active_operation().filter(|it| it.id == self.operation.id) else {
                 continue;
             };
-            // Without a copy, the source is the only data there is.
+            // If nothing was copied, any data on the source is the only copy. Mark it as outdated instead of removing
+            // it.
             let action = if operation.checksum.is_empty() { Action::Retire } else { Action::Remove };
             let removed = retry_for(CLEANUP_TIMEOUT, || self.call(from, volume, action, no_input())).await;
             match (removed, &volume.source) {
@@ -167,7 +171,7 @@ impl Job {
                 format!("The data of volume {} is missing on container instance {from}.", volume.name);
             return if volume.has_data { Err(Failure::Permanent(missing)) } else { Ok(String::new()) };
         };
-        // Agents on one machine see the same files.
+        // Both agents use the same storage, so the target adopts the files without a copy.
         if target.split(' ').next() == Some(storage) {
             return self.call(to, volume, Action::Adopt, no_input()).await;
         }
@@ -177,12 +181,14 @@ impl Job {
             .await
     }
 
-    /// Runs the work until it ends or the operation is cancelled, and records the result. The work returns its warnings.
+    /// Runs `work` until it ends or the operation is cancelled, and records the result. On success, `work` returns its
+    /// warnings.
     async fn supervise(&self, work: impl Future<Output = Result<String, Failure>>) -> Result<(), Failure> {
         let heartbeats = async {
             loop {
                 sleep(HEARTBEAT).await;
-                // A copy may take hours. Its user sees the progress, and can cancel it.
+                // A copy may take hours, so keep the job from timing out. The user sees its progress, and can cancel
+                // it.
                 crate::job::progress();
                 if let Err(cancelled @ Failure::Permanent(_)) = self.heartbeat().await {
                     return cancelled;
@@ -190,7 +196,7 @@ impl Job {
             }
         };
         let ended = tokio::select! {
-            // Not cancel-safe, and need not be: either ends the job.
+            // Not cancel-safe, which is fine: the job ends when either branch completes.
             ended = work => ended,
             cancelled = heartbeats => return Err(cancelled),
         };
@@ -254,7 +260,7 @@ impl Job {
         access::open(&self.shared, host, volume, action, input)
     }
 
-    /// Runs an action whose output is one line.
+    /// Runs a volume action on an agent, and returns its single line of output.
     async fn call(
         &self,
         host: InstanceId,

@@ -1,4 +1,4 @@
-//! What each operation of persistent volumes needs of its caller.
+//! The IAM permissions that each persistent volume operation requires.
 
 use berth_model::ecs::view::name;
 use berth_proto::volume::v1 as pb;

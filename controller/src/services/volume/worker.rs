@@ -1,4 +1,5 @@
-//! The leader's part in volume operations. It keeps nothing: a new leader resumes each from the state.
+//! The leader's background jobs for volume operations. They are stateless: a new leader resumes each operation from the
+//! replicated state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,18 +16,20 @@ use crate::api::handlers::Shared;
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// After this long without a heartbeat a backup or restore is given up, so that its services start again.
+/// A backup or restore is abandoned after this long without a heartbeat, so that the services that use the volume start
+/// again.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
-/// The job that runs moves and deletions.
+/// The background job that runs volume moves and deletions.
 pub(super) type Transfers = Operations<false>;
 
-/// The job that ends backups and restores whose client is gone. It does not wait behind long moves.
+/// The background job that ends backups and restores whose client has disconnected. It is separate, so that it does not
+/// wait behind long moves.
 pub(super) type Abandoned = Operations<true>;
 
 pub(super) struct Operations<const ABANDONED: bool>(Arc<Shared>);
 
-/// An operation, which may cover several volumes of a cluster.
+/// Identifies a volume operation, which may cover several volumes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(ClusterName, u64);
 

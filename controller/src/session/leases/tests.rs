@@ -1,4 +1,4 @@
-//! When silence counts against an instance.
+//! Tests of when an instance's silence counts towards declaring it lost.
 
 use super::*;
 use crate::session::tests::{fleet_state, join};
@@ -12,7 +12,8 @@ fn fleet(count: u8) -> (Installation, Vec<InstanceId>) {
     (state, ids)
 }
 
-/// One second of a leader. Returns the longest silence in seconds.
+/// Simulates one second on the leader, in which the `live` instances are reported. Returns the longest silence in
+/// seconds.
 async fn second(leases: &Leases, state: &Installation, live: &[InstanceId]) -> u64 {
     tokio::time::advance(SECOND).await;
     leases.vouch(live.iter().copied());
@@ -37,7 +38,7 @@ async fn a_stall_of_the_leader_is_not_silence_of_the_instances() {
     let (leases, (state, ids)) = (Leases::default(), fleet(3));
     second(&leases, &state, &ids).await;
     tokio::time::advance(30 * SECOND).await;
-    // Its own sessions are vouched for before the reports of the other controllers arrive.
+    // The leader renews the leases of its own sessions before the other controllers' reports arrive.
     assert_eq!(second(&leases, &state, &ids[..1]).await, 0);
 }
 

@@ -1,4 +1,4 @@
-//! Log streams between a reader and an agent that a test plays.
+//! Tests of log streams between a reader and a fake agent.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::session::registry::Entry;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// One agent's session, and what the controller sends on it.
+/// A fake agent's session, with the messages that the controller sends on it.
 struct Agent {
     logs: Logs,
     instance: InstanceId,
@@ -30,7 +30,7 @@ impl Agent {
         Self { logs: Logs::new(registry, Entropy::seeded(1)), instance, end, sent }
     }
 
-    /// Asks for a log; returns the stream and the request's id as the agent gets it.
+    /// Opens a log stream. Returns the stream and the request id that the agent receives.
     fn asked(&mut self) -> (LogStream, String) {
         let stream = self.logs.open(self.instance, pb::OpenLogs::default()).unwrap();
         let message = self.sent.try_recv().unwrap().message;

@@ -1,4 +1,4 @@
-//! When sessions send their updates.
+//! Tests of how sessions pace their updates.
 
 use std::convert::Infallible;
 
@@ -48,7 +48,7 @@ async fn a_session_sends_its_first_manifest_only_in_its_turn() {
 #[tokio::test(start_paused = true)]
 async fn only_a_change_of_names_makes_the_next_one_wait() {
     let sessions = Box::pin(sessions(Turns::manual().0)).await;
-    // Enough sessions for the longest pause.
+    // Register enough sessions to reach the maximum broadcast pause.
     for number in 0..1_000 {
         let entry = Entry {
             end: CancellationToken::new(),

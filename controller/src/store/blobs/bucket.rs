@@ -1,8 +1,8 @@
-//! Blobs in an S3-compatible store, as `PREFIX/CLUSTER/sha256/HEX/EPOCH_TIME_RANDOM`.
+//! Stores blobs in an S3-compatible store, as `PREFIX/CLUSTER/sha256/HEX/EPOCH_TIME_RANDOM`.
 //!
-//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after it listed the bucket. The
-//! cluster id separates clusters that share a prefix. The epoch separates a restored cluster from the one that was backed up,
-//! which may still be running: each records in `PREFIX/CLUSTER/epochs/EPOCH` that it does.
+//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after it listed the bucket.
+//! The cluster id separates installations that share a prefix. The epoch separates a restored installation from the
+//! original, which may still be running. Each records that it is running in `PREFIX/CLUSTER/epochs/EPOCH`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,40 +29,40 @@ pub use settings::BucketSettings;
 
 const EPOCHS: &str = "epochs";
 
-/// Keys that are cached. When there are more, the cache starts again.
+/// The maximum number of cached object keys. The cache is cleared when it is full.
 const CACHED_KEYS: usize = 10_000;
 
-/// Cheap to clone.
+/// The blob storage in an S3-compatible bucket. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Bucket {
     client: Arc<dyn ObjectStore>,
     root: Path,
-    /// Where blobs were last found.
+    /// A cache of the object key at which each blob was last found.
     keys: Arc<Mutex<BTreeMap<Digest, Path>>>,
     uploads: Arc<Semaphore>,
     parts: Arc<Semaphore>,
     metrics: Metrics,
 }
 
-/// One copy of a blob.
+/// One copy of a blob in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Object {
     pub(super) key: Path,
     pub(super) size: u64,
     pub(super) epoch_ms: i64,
-    /// The later of the time in its key and the time that the store reports.
+    /// When the object was written: the later of the time in its key and the time that the store reports.
     pub(super) written_ms: i64,
 }
 
-/// Everything that this cluster has in the bucket.
+/// All objects that this installation has in the bucket.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) blobs: BTreeMap<Digest, Vec<Object>>,
-    /// When the cluster of each epoch last swept.
+    /// For each epoch, when its installation last swept the bucket, in Unix milliseconds.
     pub(super) epochs: BTreeMap<i64, i64>,
 }
 
-/// The copy that is read and retained: the newest of the right size.
+/// Returns the newest copy of a blob that has the right size. Reads use this copy, and the sweep retains it.
 pub(super) fn newest<'a>(copies: impl IntoIterator<Item = &'a Object>, size: u64) -> Option<&'a Object> {
     copies.into_iter().filter(|copy| copy.size == size).max_by_key(|copy| (copy.written_ms, &copy.key))
 }
@@ -97,7 +97,7 @@ impl Bucket {
         Ok(self.find(blob).await?.is_some())
     }
 
-    /// A read of the whole blob also verifies it.
+    /// Streams a range of a blob from the bucket. A read of the whole blob also verifies its digest.
     pub(super) async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
         let mut opened = None;
         if let Some(key) = self.cached(&blob.digest) {
@@ -115,7 +115,7 @@ impl Bucket {
         let (bucket, blob) = (self.clone(), blob.clone());
         Ok(verified_and(content, blob.digest.clone(), move |is_intact| async move {
             if !is_intact {
-                // If this fails, the next read tries again.
+                // If the deletion fails, the next read of the blob tries again.
                 let _ = Box::pin(bucket.delete_if_damaged(&blob, &key)).await;
             }
         }))
@@ -137,7 +137,7 @@ impl Bucket {
         Ok(listing)
     }
 
-    /// Records that the cluster of this epoch is running.
+    /// Records in the bucket that the installation with this epoch is still running.
     pub(super) async fn mark_epoch(&self, epoch_ms: i64) -> Result<(), Error> {
         let key = self.root.clone().join(EPOCHS).join(epoch_ms.to_string());
         self.client.put(&key, PutPayload::from_static(b"running\n")).await.map(drop).map_err(unavailable)
@@ -150,7 +150,8 @@ impl Bucket {
         }
     }
 
-    /// Reads a copy once more, because the first read may have been damaged on its way.
+    /// Reads a copy again, and deletes it if its digest is still wrong. The first read may have been corrupted in
+    /// transit.
     async fn delete_if_damaged(&self, blob: &Stored, key: &Path) -> Result<(), Error> {
         let Some(content) = self.get(key, 0..blob.size).await? else { return Ok(()) };
         if digest_of(content, blob.digest.algorithm()).await.is_ok_and(|actual| actual != blob.digest) {
@@ -198,7 +199,7 @@ impl Bucket {
         digest.as_str().split(':').fold(self.root.clone(), |path, part| path.join(part))
     }
 
-    /// None for a key that Berth did not write.
+    /// Parses a listed object's key and metadata. Returns `None` for a key that Berth did not write.
     fn parse(&self, found: &ObjectMeta) -> Option<(Digest, Object)> {
         let [algorithm, hex, name] = &self.below_root(&found.location)[..] else { return None };
         let [epoch, time, _random] = name.split('_').collect::<Vec<_>>()[..] else { return None };

@@ -1,9 +1,10 @@
 //! The blobs on this controller's disk: `blobs/sha256/ab/abcd…`, and uploads in `blobs/uploads`.
 //!
-//! A file under its digest is complete and synced, and is never written again. Its modification time is that of its last
-//! commit. Commits and deletions take one lock, so a deletion always sees the time of the latest commit.
+//! A file that is named by its digest is complete and synced, and is never written again. Its modification time is the
+//! time of its last commit. Commits and deletions take the same lock, so a deletion always sees the time of the latest
+//! commit.
 //!
-//! Methods that are not `async` block unless they say otherwise.
+//! Methods that are not `async` block, unless their documentation says otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
@@ -31,7 +32,7 @@ use crate::budget::Space;
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";
 const ALGORITHMS: [&str; 2] = ["sha256", "sha512"];
-/// Its modification time is when the last complete scrub began.
+/// A marker file whose modification time is the start of the last complete scrub.
 const SCRUBBED: &str = "scrubbed";
 
 pub(super) struct Disk {
@@ -40,17 +41,17 @@ pub(super) struct Disk {
     clock: Clock,
     metrics: Metrics,
     next_draft: AtomicU64,
-    /// Held while a name or a modification time changes. Only blocking threads take it.
+    /// The lock for changing a blob file's name or modification time. Only blocking threads take it.
     changing: Mutex<()>,
-    /// What the directory is known to contain. Never held during I/O.
+    /// The in-memory index of the blobs on disk. Its lock is never held during I/O.
     index: Mutex<BTreeMap<Digest, Entry>>,
-    /// Deleted as damaged, and not replaced yet.
+    /// The blobs that were deleted because they were damaged, and are not replaced yet.
     damaged: Mutex<BTreeSet<Digest>>,
-    /// Notified when a blob is found to be damaged or gone.
+    /// Notified when a blob is found to be damaged or missing.
     pub(super) lost: Notify,
 }
 
-/// An open blob.
+/// A blob file that is open for reading.
 #[derive(Clone)]
 pub(super) struct Opened {
     pub(super) file: Arc<File>,
@@ -59,17 +60,17 @@ pub(super) struct Opened {
     stamp: Stamp,
 }
 
-/// What is known about the content of a file.
+/// Whether a blob file's content is known to match its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// It matched its digest recently.
+    /// The file matched its digest recently.
     Verified,
     Unknown,
-    /// Something else has changed the file since it was verified.
+    /// The file was modified outside the blob store since it was verified.
     Suspect,
 }
 
-/// How fast a verification reads.
+/// How fast a verification reads a blob from disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Speed {
     Full,
@@ -80,18 +81,19 @@ pub(super) enum Speed {
 struct Entry {
     size: u64,
     verified: Option<(Stamp, Instant)>,
-    /// When a read last began to verify it.
+    /// When a read last started to verify this blob.
     claimed: Option<Instant>,
 }
 
-/// Differs once a file is replaced or written: its inode and the time of its last change.
+/// A file's inode and time of last change, which reveal whether it was replaced or modified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamp(u64, i64, i64);
 
 // === impl Disk ===
 
 impl Disk {
-    /// Deletes the uploads of the previous run. Creates nothing, and [`Self::scan`] fills the index.
+    /// Opens the blob directory, and deletes uploads left by the previous run. Creates no files. The index is empty
+    /// until [`Self::scan`] fills it.
     pub(super) fn open(data_dir: &Path, max_bytes: Option<u64>, clock: Clock, metrics: Metrics) -> Self {
         if let Err(error) = if_found(fs::remove_dir_all(data_dir.join(ROOT).join(UPLOADS))) {
             warn!(%error, "cannot delete unfinished uploads");
@@ -109,28 +111,28 @@ impl Disk {
         }
     }
 
-    /// Does not block.
+    /// Returns the blob store's metrics. Does not block.
     pub(super) fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// Does not block.
+    /// Returns whether the index lists this blob. Does not block.
     pub(super) fn contains(&self, digest: &Digest) -> bool {
         self.index.lock().contains_key(digest)
     }
 
-    /// Does not block.
+    /// Returns whether the index lists no blobs. Does not block.
     pub(super) fn is_empty(&self) -> bool {
         self.index.lock().is_empty()
     }
 
-    /// Does not block.
+    /// Returns the path of a blob's file. Does not block.
     pub(super) fn path(&self, digest: &Digest) -> PathBuf {
         let (algorithm, hex) = digest.as_str().split_once(':').expect("a digest has a colon");
         self.data_dir.join(ROOT).join(algorithm).join(&hex[..2]).join(hex)
     }
 
-    /// Fails with `StorageFull` unless so many more bytes fit into the budget.
+    /// Fails with `StorageFull` unless `bytes` more bytes fit into the disk budget.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
         let used = (self.metrics.bytes.get() + self.metrics.upload_bytes.get()).unsigned_abs();
         let is_within_limit = self.max_bytes.is_none_or(|most| used.saturating_add(bytes) <= most);
@@ -141,7 +143,7 @@ impl Disk {
         }
     }
 
-    /// A new, empty file for an upload.
+    /// Creates an empty file for an upload.
     pub(super) fn stage(&self) -> io::Result<(PathBuf, File)> {
         let uploads = self.data_dir.join(ROOT).join(UPLOADS);
         fs::create_dir_all(&uploads)?;
@@ -151,11 +153,11 @@ impl Disk {
         Ok((path, file))
     }
 
-    /// Moves a synced file into place, durably. It replaces an earlier copy, which may be damaged.
+    /// Durably moves a synced file to its blob's path. It replaces any earlier copy, which may be damaged.
     pub(super) fn install(&self, from: &Path, file: &File, digest: &Digest) -> io::Result<()> {
         let path = self.path(digest);
         let directory = path.parent().expect("the path has directories");
-        // The blocks of the earlier copy are freed when this is closed, outside the lock.
+        // Hold the earlier copy open, so that its disk blocks are freed on close, outside the lock.
         let _replaced = File::open(&path);
         {
             let _changing = self.changing.lock();
@@ -178,7 +180,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Commits a verified blob again, which restarts its grace period. False if it was deleted or replaced meanwhile.
+    /// Commits a verified blob again, which restarts its grace period. Returns `false` if its file was deleted or
+    /// replaced meanwhile.
     pub(super) fn refresh(&self, digest: &Digest, opened: &Opened) -> io::Result<bool> {
         let path = self.path(digest);
         {
@@ -190,11 +193,11 @@ impl Disk {
             self.set_verified(digest, Stamp::of(&opened.file.metadata()?));
         }
         opened.file.sync_all()?;
-        // The commit that installed it may not have synced the directory yet.
+        // Sync the directory, because the commit that installed the blob may not have done so yet.
         File::open(path.parent().expect("the path has directories"))?.sync_all().map(|()| true)
     }
 
-    /// Deletes a blob if `is_due` holds for the time of its last commit.
+    /// Deletes a blob if `is_due` returns `true` for the time of its last commit.
     pub(super) fn remove_if(&self, digest: &Digest, is_due: impl FnOnce(i64) -> bool) -> io::Result<bool> {
         self.remove(digest, |metadata| is_due(modified_ms(metadata)))
     }
@@ -218,7 +221,7 @@ impl Disk {
         Ok(blobs)
     }
 
-    /// The size of a blob's file.
+    /// Returns the size of a blob's file, or `None` if the file does not exist.
     pub(super) fn size(&self, digest: &Digest) -> io::Result<Option<u64>> {
         let _changing = self.changing.lock();
         let metadata = if_found(fs::metadata(self.path(digest)))?;
@@ -247,7 +250,8 @@ impl Disk {
         .await
     }
 
-    /// Whether the caller should verify a blob while it serves it. Does not block.
+    /// Returns whether the caller should verify a blob while serving it. Only one caller per `VERIFY_TURN` gets `true`.
+    /// Does not block.
     pub(super) fn claim_verification(&self, digest: &Digest) -> bool {
         let mut index = self.index.lock();
         let is_free = |entry: &&mut Entry| entry.claimed.is_none_or(|at| at.elapsed() >= VERIFY_TURN);
@@ -259,7 +263,7 @@ impl Disk {
         self.set_verified(digest, opened.stamp);
     }
 
-    /// Whether a blob was verified at or after `since`. Does not block.
+    /// Returns whether a blob was verified at or after `since`. Does not block.
     pub(super) fn is_verified_since(&self, digest: &Digest, since: Instant) -> bool {
         self.index.lock().get(digest).and_then(|entry| entry.verified).is_some_and(|(_, at)| at >= since)
     }
@@ -289,7 +293,7 @@ impl Disk {
         let (disk, digest, inode) = (Arc::clone(self), digest.clone(), opened.stamp.0);
         blocking(move || {
             let remove = |now: &Metadata| {
-                // Under the lock, so that the commit which repairs it finds it here.
+                // Mark the blob as damaged under the lock, so that the commit which repairs it sees the mark.
                 let is_same = now.ino() == inode;
                 if is_same {
                     disk.damaged.lock().insert(digest.clone());
@@ -306,7 +310,7 @@ impl Disk {
         .await
     }
 
-    /// When the last complete scrub began.
+    /// Returns when the last complete scrub began, in Unix milliseconds.
     pub(super) fn scrubbed_ms(&self) -> Option<i64> {
         fs::metadata(self.data_dir.join(ROOT).join(SCRUBBED)).ok().as_ref().map(modified_ms)
     }
@@ -317,7 +321,7 @@ impl Disk {
 
     fn remove(&self, digest: &Digest, is_due: impl FnOnce(&Metadata) -> bool) -> io::Result<bool> {
         let path = self.path(digest);
-        // Its blocks are freed when this is closed, outside the lock.
+        // Hold the file open, so that its disk blocks are freed on close, outside the lock.
         let _removed = File::open(&path);
         let _changing = self.changing.lock();
         if !if_found(fs::metadata(&path))?.as_ref().is_some_and(is_due) {
@@ -334,7 +338,8 @@ impl Disk {
         file.set_modified(UNIX_EPOCH + Duration::from_millis(u64::try_from(unix_ms).unwrap_or(0)))
     }
 
-    /// Updates the index with what was found under the lock.
+    /// Updates a blob's index entry from file metadata that was read under the lock. `None` means that the file is
+    /// missing.
     fn record(&self, digest: &Digest, found: Option<&Metadata>) {
         let mut index = self.index.lock();
         if let Some(metadata) = found {
@@ -366,13 +371,13 @@ fn modified_ms(metadata: &Metadata) -> i64 {
     metadata.mtime().saturating_mul(1_000).saturating_add(metadata.mtime_nsec() / 1_000_000)
 }
 
-/// Whether a read failed because of the file, and not because of this process.
+/// Returns whether a read error means that the file is damaged, rather than a problem in this process.
 fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
         || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
-/// The entries of a directory; none if it is missing or is a file.
+/// Lists a directory. Returns an empty list if the path is missing or is a file.
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = if_found(fs::read_dir(directory))?;
     entries.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()

@@ -1,4 +1,5 @@
-//! A file that is being written: hashed as it grows, synced in steps, and deleted unless it becomes a blob.
+//! A draft is the file of an upload in progress. It is hashed as it grows, synced in steps, and deleted unless it
+//! becomes a blob.
 
 use std::fs::{self, File};
 use std::io;
@@ -24,17 +25,17 @@ use super::{ByteStream, Error, Stored, blocking, file};
 pub(super) struct Draft {
     disk: Arc<Disk>,
     path: PathBuf,
-    /// None only while it is dropped.
+    /// The draft's file. `None` only during `drop`.
     file: Option<Arc<File>>,
     length: AtomicU64,
     progress: Mutex<Progress>,
-    /// Set by whoever installs or discards it. From then on the file is no longer written.
+    /// Set when the draft is installed or discarded. After that, the file is not written again.
     is_closed: AtomicBool,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The exclusive right to change a draft. A blocking job holds a clone, so the next turn waits for the last write of a
-/// cancelled request.
+/// A guard for exclusive write access to a draft. Blocking jobs hold a clone, so the next writer waits for the last
+/// write of a cancelled request.
 #[derive(Clone)]
 pub(super) struct Turn {
     draft: Arc<Draft>,
@@ -43,12 +44,12 @@ pub(super) struct Turn {
 
 struct Progress {
     hasher: Hasher,
-    /// The length at which the last sync started, and its result.
+    /// The draft's length when the last background sync started. `sync` receives that sync's result.
     synced: u64,
     sync: Option<mpsc::Receiver<io::Result<()>>>,
 }
 
-/// Chunks of a body, and how the body ended if it did.
+/// A batch of chunks from a request body, and how the body ended if it has.
 #[derive(Default)]
 struct Batch {
     chunks: Vec<Bytes>,
@@ -100,7 +101,7 @@ impl Draft {
         Ok(Turn { draft: Arc::clone(self), _guard: Arc::new(guard) })
     }
 
-    /// Deletes the file and frees its space, unless it was installed.
+    /// Deletes the draft's file and frees its space, unless it was installed as a blob.
     pub(super) async fn discard(self: &Arc<Self>) {
         let draft = Arc::clone(self);
         let discard = move || {
@@ -109,11 +110,12 @@ impl Draft {
             }
             fs::remove_file(&draft.path).and_then(|()| draft.file().set_len(0))
         };
-        // What cannot be deleted now is deleted at the next start.
+        // If the deletion fails, the file is deleted when the controller next starts.
         let _ = blocking(discard).await;
     }
 
-    /// Writes on this thread and hashes on another. The length and the hash advance together or not at all.
+    /// Writes `chunks` to the file while another thread hashes them. The length and the hash advance together or not at
+    /// all.
     fn write(&self, chunks: &[Bytes], hashed: &mpsc::Receiver<Hasher>) -> io::Result<()> {
         let (before, bytes) = (self.length(), chunks.iter().map(|chunk| chunk.len() as u64).sum());
         self.disk.check_room(bytes)?;
@@ -140,13 +142,15 @@ impl Draft {
         Ok(())
     }
 
-    /// Waits for the sync in the background. Its error would not be reported a second time.
+    /// Waits for the background sync and returns its result, because a later sync would not report the same error
+    /// again.
     fn finish_sync(&self) -> io::Result<()> {
         let sync = self.progress.lock().sync.take();
         sync.map_or(Ok(()), |sync| sync.recv().map_err(io::Error::other)?)
     }
 
-    /// After a failure of the disk the content of the file is unknown.
+    /// Closes and deletes the draft if `result` is an error, because the file's content is unknown after a disk
+    /// failure.
     fn close_on_error(&self, result: io::Result<()>) -> io::Result<()> {
         if result.is_err() && !self.is_closed.swap(true, Ordering::SeqCst) {
             let _ = fs::remove_file(&self.path).and_then(|()| self.file().set_len(0));
@@ -159,7 +163,8 @@ impl Drop for Draft {
     fn drop(&mut self) {
         self.disk.metrics().upload_bytes.dec_by(signed(self.length()));
         let (path, file) = ((!self.is_closed()).then(|| self.path.clone()), self.file.take());
-        // Freeing the blocks of a large file takes time, at the unlink or at the last close.
+        // Release the file on a blocking thread: freeing a large file's blocks is slow, at the unlink or at the last
+        // close.
         let release = move || drop((path.map(fs::remove_file), file));
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(release)),
@@ -175,7 +180,8 @@ impl Turn {
         &self.draft
     }
 
-    /// Appends all of `body`, or what arrives before it breaks off. Any other error discards the draft.
+    /// Appends `body` to the draft. If the body is interrupted, the bytes that arrived are retained. Any other error
+    /// discards the draft.
     pub(super) async fn append(&self, mut body: ByteStream) -> Result<u64, Error> {
         let mut batch = Batch::receive(&mut body).await;
         loop {
@@ -189,7 +195,8 @@ impl Turn {
         }
     }
 
-    /// What the draft would be as a blob. If that does not have the expected digest, the draft is discarded.
+    /// Returns the draft's digest and size. If the digest differs from `expected`, discards the draft and returns an
+    /// error.
     pub(super) async fn identify(&self, expected: Option<&Digest>) -> Result<Stored, Error> {
         let (size, hasher) = (self.draft.length(), self.draft.progress.lock().hasher.clone());
         let mut digest = hasher.finish();
@@ -204,7 +211,7 @@ impl Turn {
         Ok(Stored { digest, size })
     }
 
-    /// Makes the content durable.
+    /// Syncs the draft's content to disk.
     pub(super) async fn sync(&self) -> Result<(), Error> {
         let turn = self.clone();
         let sync = move || {
@@ -214,7 +221,7 @@ impl Turn {
         blocking(sync).await.map_err(Error::disk)
     }
 
-    /// Makes the synced draft the blob with this digest on this disk.
+    /// Installs the synced draft on this controller's disk as the blob with this digest.
     pub(super) async fn install(&self, digest: &Digest) -> Result<(), Error> {
         let (turn, digest) = (self.clone(), digest.clone());
         let install = move || {
@@ -242,7 +249,8 @@ impl Turn {
         }
         let (mut hasher, copies) = (self.draft.progress.lock().hasher.clone(), chunks.clone());
         let (done, hashed) = mpsc::sync_channel(1);
-        // Blocking jobs start in order, so the one that waits cannot take the last thread from the one that it waits for.
+        // Spawn the hash job before the write job that waits for it. Blocking jobs start in order, so the write job
+        // cannot take the last thread and deadlock.
         drop(tokio::task::spawn_blocking(move || {
             copies.iter().for_each(|chunk| hasher.update(chunk));
             done.send(hasher).is_ok()

@@ -1,4 +1,4 @@
-//! A range of a file as a stream, with two reused buffers.
+//! Streams a range of a file through two reused buffers.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -13,10 +13,10 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use super::limits::CHUNK_BYTES;
 use super::{ByteStream, blocking};
 
-/// The consumer may still hold one chunk when it asks for the next.
+/// Two buffers are needed, because the consumer may still hold one chunk when it requests the next.
 const BUFFERS: usize = 2;
 
-/// Fails if the file ends before the range does.
+/// Streams a range of a file. The stream fails if the file ends before the range does.
 pub(super) fn stream(file: Arc<File>, range: Range<u64>) -> ByteStream {
     Box::pin(async_stream::try_stream! {
         let (mut at, mut lent) = (range.start, VecDeque::<Bytes>::new());
@@ -32,7 +32,7 @@ pub(super) fn stream(file: Arc<File>, range: Range<u64>) -> ByteStream {
                 let rest = move || file.read_exact_at(&mut buffer[cached..], at + cached as u64).map(|()| buffer);
                 buffer = blocking(rest).await?;
             } else if at > range.start {
-                // A fast client never makes this stream wait, and Raft's tasks need their turn.
+                // Yield, so that Raft's tasks can run: with a fast client, this stream would never wait.
                 tokio::task::yield_now().await;
             }
             at += length as u64;
@@ -43,7 +43,7 @@ pub(super) fn stream(file: Arc<File>, range: Range<u64>) -> ByteStream {
     })
 }
 
-/// Reads what is in the page cache, which does not block and saves the trip to another thread.
+/// Reads only the bytes that are in the page cache. This does not block, so it needs no blocking thread.
 fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> usize {
     preadv2(file, &mut [IoSliceMut::new(buffer)], at, ReadWriteFlags::NOWAIT).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Digests of content that arrives in pieces.
+//! Computes and verifies the digests of streamed content.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use ring::digest::{Context, SHA256, SHA512};
 
 use super::{ByteStream, blocking};
 
-/// Chunks that are hashed in one job, if they are ready.
+/// The maximum number of already received chunks that one blocking job hashes.
 const READY_CHUNKS: usize = 8;
 
 #[derive(Clone)]
@@ -18,12 +18,14 @@ pub(super) struct Hasher {
     context: Box<Context>,
 }
 
-/// Passes on `content`, and ends with an error of kind `InvalidData` in place of the last chunk unless it has `digest`.
+/// Passes `content` through. If it does not match `digest`, the stream yields an `InvalidData` error instead of the
+/// last chunk.
 pub(crate) fn verified(content: ByteStream, digest: Digest) -> ByteStream {
     verified_and(content, digest, |_| std::future::ready(()))
 }
 
-/// The same. `report` is told whether the digest matched, before the last chunk or the error is passed on.
+/// Verifies `content` as [`verified`] does, and calls `report` with whether the digest matched, before yielding the
+/// last chunk or the error.
 pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
     content: ByteStream,
     digest: Digest,
@@ -52,7 +54,7 @@ pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
     })
 }
 
-/// The digest of all of `content`.
+/// Reads all of `content` and returns its digest.
 pub(super) async fn digest_of(mut content: ByteStream, algorithm: Algorithm) -> io::Result<Digest> {
     let mut hasher = Hasher::new(algorithm);
     while let Some(chunk) = content.next().await {
@@ -76,7 +78,7 @@ impl Hasher {
         Self { algorithm, context: Box::new(context) }
     }
 
-    /// Takes CPU time: not for the runtime's threads.
+    /// Hashes `bytes`. This is CPU-intensive, so do not call it on the async runtime's threads.
     pub(super) fn update(&mut self, bytes: &[u8]) {
         self.context.update(bytes);
     }

@@ -1,10 +1,10 @@
-//! What `/metrics` says about blobs.
+//! The blob store's Prometheus metrics.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Clones share their values.
+/// The blob store's metrics. Clones share their values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Metrics {
     pub(super) bytes: Gauge,
@@ -48,7 +48,7 @@ impl Metrics {
     }
 }
 
-/// A size or a count as the value of a gauge.
+/// Converts a size or a count to a gauge value, saturating at `i64::MAX`.
 pub(super) fn signed(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

@@ -1,7 +1,7 @@
 //! Calls to the blob stores of other controllers.
 //!
-//! Short calls to a controller share one connection. Each transfer has its own, because a few slow readers would fill the flow
-//! control window of a shared one.
+//! Short calls to a controller share one connection. Each transfer has its own connection, because a few slow readers
+//! would fill the flow control window of a shared one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,19 +30,19 @@ use crate::raft::Consensus;
 type Client = BlobPeersClient<InterceptedService<Channel, Signer>>;
 
 pub(super) struct Peers {
-    /// None in unit tests, where this controller is the only one.
+    /// The source of the Raft membership. `None` in unit tests, which have a single controller.
     consensus: Option<Consensus>,
-    /// By address.
+    /// The cached gRPC clients, by peer address.
     clients: Mutex<BTreeMap<String, Client>>,
 }
 
-/// The controllers at one moment.
+/// A snapshot of the Raft membership, from this controller's point of view.
 pub(super) struct Group {
     pub(super) others: Vec<Peer>,
     is_voter: bool,
 }
 
-/// Another controller.
+/// A client for another controller's blob store.
 pub(super) struct Peer {
     pub(super) id: u64,
     pub(super) is_voter: bool,
@@ -51,7 +51,7 @@ pub(super) struct Peer {
     consensus: Consensus,
 }
 
-/// The same content in chunks that fit into a message.
+/// Splits `content` into chunks that each fit into a gRPC message.
 pub(super) fn in_chunks(mut content: ByteStream) -> ByteStream {
     Box::pin(async_stream::try_stream! {
         while let Some(chunk) = content.next().await {
@@ -93,7 +93,7 @@ impl Peers {
         Group { others: others.collect(), is_voter: own.iter().any(|own| own.voter) }
     }
 
-    /// The controller that stages an upload; none if this one does.
+    /// Returns the controller that holds an upload, or `None` if this controller holds it.
     pub(super) fn staging(&self, id: UploadId) -> Result<Option<Peer>, Error> {
         if id.controller == self.own_id() {
             return Ok(None);
@@ -110,7 +110,7 @@ impl Group {
         self.others.iter().filter(|peer| peer.is_voter).count()
     }
 
-    /// How many other voters form a majority together with this controller.
+    /// Returns how many other voters must store a blob to form a majority together with this controller.
     pub(super) fn others_needed(&self) -> usize {
         let own = usize::from(self.is_voter);
         (self.other_voters() + own) / 2 + 1 - own
@@ -120,13 +120,13 @@ impl Group {
 // === impl Peer ===
 
 impl Peer {
-    /// Which of these blobs it has. A version without the service has none.
+    /// Returns which of these blobs the peer has. A peer whose version predates the blob service has none of them.
     pub(super) async fn has(&self, blobs: &[Stored]) -> Result<Vec<bool>, Error> {
         let mut client = self.client.clone();
         let call = client.has_blobs(pb::HasBlobsRequest { blobs: blobs.iter().map(to_blob).collect() });
         let call = async {
             match call.await {
-                // Such a version rejects unknown paths as forbidden to peers.
+                // Older versions reject a peer's call to an unknown path with `PermissionDenied`.
                 Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
                     Ok(Response::new(pb::HasBlobsResponse { present: vec![false; blobs.len()] }))
                 }
@@ -183,9 +183,9 @@ impl Peer {
         let stalled =
             async { while timeout(TURN_TIMEOUT + BODY_STALL, progress.notified()).await.is_ok() {} };
         let response = tokio::select! {
-            // Not cancel-safe: the other controller then sees a body that broke off.
+            // Not cancel-safe: if cancelled, the other controller sees an interrupted body.
             response = client.append_to_upload(messages) => response,
-            // Cancel-safe: it only measures time.
+            // Cancel-safe: `stalled` is only a timer.
             () = stalled => return Err(self.unavailable("timed out")),
         };
         let outcome = response.map_err(|status| self.unavailable(status.message()))?.into_inner();
@@ -234,7 +234,8 @@ fn upload(owner: &str, id: UploadId) -> pb::UploadRequest {
     pb::UploadRequest { owner: owner.to_owned(), upload_id: id.to_string(), offset: None, digest: None }
 }
 
-/// Notifies `progress` of every chunk, and leaves the error of a body that broke off in `broken`.
+/// Converts a body to the messages of an append call. Notifies `progress` of every chunk, and stores the error in
+/// `broken` if the body is interrupted.
 fn append_messages(
     first: pb::UploadRequest,
     body: ByteStream,

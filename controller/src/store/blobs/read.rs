@@ -1,4 +1,4 @@
-//! Reading a blob from wherever it is: this disk, the S3-compatible store, or another controller.
+//! Reads a blob from this controller's disk, the S3-compatible store, or another controller.
 
 use std::io;
 use std::ops::Range;
@@ -14,11 +14,11 @@ use super::limits::{READ_ATTEMPTS, VERIFY_FIRST_BYTES};
 use super::peers::Peer;
 use super::{ByteStream, Error, Store, Stored, blocking, file};
 
-/// Where a read may look.
+/// The sources that a blob read may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach {
     Everywhere,
-    /// For another controller: what this one can read without asking a third.
+    /// Only this controller's disk and the bucket. Used to serve another controller without forwarding to a third.
     Here,
     Peers {
         first: Option<u64>,
@@ -62,7 +62,8 @@ impl Store {
                     None => io::ErrorKind::UnexpectedEof.into(),
                 };
                 attempts += 1;
-                // An intact rest would hide that damaged bytes were already sent.
+                // Do not resume after a digest mismatch: an intact remainder would hide that damaged bytes were already
+                // sent.
                 if attempts >= READ_ATTEMPTS || (error.kind() == io::ErrorKind::InvalidData && at > range.start) {
                     Err(error)?;
                 }
@@ -85,11 +86,12 @@ impl Store {
                 Err(_) => {}
             }
         }
-        // Every majority includes a controller that acknowledged the blob.
+        // The blob is lost only if a majority lacks it, because every majority includes a controller that acknowledged
+        // it.
         denials < needed
     }
 
-    /// Which of these blobs this controller can read without its peers.
+    /// Returns which of these blobs this controller can read without its peers.
     pub(super) async fn has(&self, blobs: &[Stored]) -> Result<Vec<bool>, Error> {
         let (disk, wanted) = (Arc::clone(self.disk()?), blobs.to_vec());
         let look =
@@ -103,7 +105,7 @@ impl Store {
         Ok(present)
     }
 
-    /// Prefers any other source to the one that failed.
+    /// Reopens a blob after a failed read, preferring any other source to the one that failed.
     async fn reopen(
         self: &Arc<Self>,
         blob: &Stored,
@@ -154,7 +156,7 @@ impl Store {
                 Err(error) => failure = error,
             }
         }
-        // The first to say that it has the blob is neither down nor frozen.
+        // Read from the first peer that reports having the blob, since that peer is neither down nor frozen.
         let mut responses = self.ask(others, blob);
         while let Some((peer, has)) = responses.recv().await {
             let opened = match has {
@@ -168,12 +170,12 @@ impl Store {
                 Err(error) => failure = error,
             }
         }
-        // Lookups that the shutdown has cancelled say nothing.
+        // Lookups that the shutdown cancelled do not prove that the blob is missing.
         Err(if self.shutdown.token().is_cancelled() { Error::stopping() } else { failure })
     }
 
-    /// Whether each of these controllers has a blob, in the order of their responses. The calls are not cancelled, because a
-    /// server closes a connection on which many are.
+    /// Queries each peer for whether it has `blob`, and yields the results as they arrive. The calls are never
+    /// cancelled, because a server closes a connection that has many cancelled calls.
     fn ask(&self, peers: Vec<Peer>, blob: &Stored) -> mpsc::Receiver<(Peer, Result<bool, Error>)> {
         let (sender, responses) = mpsc::channel(peers.len().max(1));
         for peer in peers {
@@ -213,7 +215,7 @@ impl Store {
         Ok(Some(content))
     }
 
-    /// Hashes a blob while it is served.
+    /// Wraps a blob's stream to verify its digest while it is served.
     fn verifying(
         self: &Arc<Self>,
         content: ByteStream,
@@ -226,7 +228,8 @@ impl Store {
             if is_intact {
                 return disk.confirm(&digest, &opened);
             }
-            // The client's retry should find the file gone, and the deletion must outlast a client that gives up.
+            // Check and delete the file in a separate task, which survives a client disconnect. Wait for it, so that
+            // the client's retry does not find the damaged file.
             let (done, deleted) = tokio::sync::oneshot::channel();
             store.spawn("blob verification", OnError::Log, async move {
                 let _ = done.send(disk.verify(&digest, &opened, Speed::Full).await);

@@ -1,5 +1,5 @@
-//! Background work that keeps blobs where they belong: copying what this disk lacks, moving blobs from the disk to a bucket
-//! that was configured later, and verifying what the disk has.
+//! Background repair of the blob store: copies blobs that this disk lacks, moves blobs from the disk to a bucket that
+//! was configured later, and verifies the blobs on the disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,16 +21,16 @@ use super::metrics::signed;
 use super::{Error, Store, Stored, blocking};
 use crate::raft::Consensus;
 
-/// The least time between two comparisons of the state with the disk. Commits do not wait for it.
+/// The minimum time between two comparisons of the referenced blobs with the disk. Commits do not wait for it.
 const PAUSE: Duration = Duration::from_secs(1);
-/// With many blobs the pause is so many times as long as the comparison took.
+/// With many blobs, the pause between comparisons is this multiple of the time that the last one took.
 const PAUSE_FACTOR: u32 = 100;
-/// The longest time until a copy that failed is tried again.
+/// The maximum delay before a failed blob copy is retried.
 const RETRY_CAP: Duration = Duration::from_secs(30);
-/// How often the scrub looks whether it is due.
+/// How often the scrub task checks whether a scrub is due.
 const SCRUB_POLL: Duration = Duration::from_secs(600);
 
-/// What was last logged, so that a lasting condition is logged once.
+/// The problems that were last logged, so that a lasting problem is logged only once.
 #[derive(Default)]
 struct Reported {
     lost: usize,
@@ -38,7 +38,8 @@ struct Reported {
     cannot_move: bool,
 }
 
-/// Copies or moves blobs whenever the state or the disk has changed, until it is dropped.
+/// Copies missing blobs to the disk, or moves blobs to the bucket, whenever the state or the disk changes. Runs until
+/// the future is dropped.
 pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus) {
     let scanned = Arc::clone(&disk);
     if let Err(error) = blocking(move || scanned.scan()).await {
@@ -49,7 +50,8 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
     let mut backoff = Backoff::new(PAUSE, RETRY_CAP, store.entropy.clone());
     loop {
         let (began, view) = (Instant::now(), views.latest());
-        // With a bucket the work is what the disk has, and without one what it lacks.
+        // With a bucket, the work is to upload the blobs on the disk. Without one, it is to fetch the blobs that the
+        // disk lacks.
         let on_disk = store.bucket.is_some();
         let mut work = referenced_blobs(view, &disk, on_disk).await;
         let pause = PAUSE.max(began.elapsed() * PAUSE_FACTOR).min(RETRY_CAP);
@@ -63,7 +65,8 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
             true
         } else {
             store.metrics.missing.set(signed(work.len()));
-            // A controller that replays the log sees blobs that were swept long ago.
+            // Use a linearizable view: a controller that is replaying the Raft log sees references to blobs that were
+            // swept long ago.
             match consensus.linearize().await {
                 Ok(view) => store.catch_up(referenced_blobs(view, &disk, false).await, &mut reported).await,
                 Err(_) => false,
@@ -76,18 +79,18 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
         backoff.reset();
         sleep(pause).await;
         tokio::select! {
-            // Cancel-safe: a change stays marked.
+            // Cancel-safe: `changed` marks a view as seen only when it completes.
             changed = views.changed() => if changed.is_err() { return },
-            // Cancel-safe: the next round looks at the disk either way.
+            // Cancel-safe: the next round checks the disk even if this notification is lost.
             () = disk.lost.notified() => {}
         }
     }
 }
 
-/// Verifies every blob on the disk once per interval, until it is dropped.
+/// Verifies every blob on the disk once per scrub interval, until the future is dropped.
 pub(super) async fn scrub(store: Arc<Store>, disk: Arc<Disk>) {
     let every = store.settings.scrub_every;
-    // In case the time cannot be written to the disk.
+    // Also track the last scrub time in memory, in case it cannot be written to the disk.
     let mut scrubbed_ms = None;
     loop {
         sleep(every.min(SCRUB_POLL)).await;
@@ -108,7 +111,7 @@ pub(super) async fn scrub(store: Arc<Store>, disk: Arc<Disk>) {
     }
 }
 
-/// Skips the blobs that a commit or a read has verified since `since`.
+/// Verifies the blobs on the disk, except those that a commit or a read has verified since `since`.
 pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std::io::Result<()> {
     let (scanned, mut result) = (Arc::clone(disk), Ok(()));
     for digest in blocking(move || scanned.scan()).await?.into_keys() {
@@ -124,7 +127,8 @@ pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std:
     result
 }
 
-/// The referenced blobs that the disk has, or those that it lacks. An empty blob is never read.
+/// Returns the referenced blobs that are on the disk if `on_disk` is set, and otherwise the missing ones. Empty blobs
+/// are never read, so they do not count as missing.
 async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<Stored> {
     if on_disk && disk.is_empty() {
         return Vec::new();
@@ -167,7 +171,8 @@ impl Store {
         count
     }
 
-    /// Copies these blobs from the controllers that have them. Returns whether all are here now.
+    /// Copies the `missing` blobs from the controllers that have them. Returns whether this controller now has all of
+    /// them.
     async fn catch_up(self: &Arc<Self>, missing: Vec<Stored>, reported: &mut Reported) -> bool {
         let (peers, mut left) = (self.peers.group().others, missing.len());
         let (mut lost, mut is_full) = (Vec::new(), false);
@@ -208,7 +213,8 @@ impl Store {
         left == 0
     }
 
-    /// Uploads these blobs from the disk unless the bucket has them. Returns whether it has all of them now.
+    /// Uploads the given blobs from the disk to the bucket, unless it has them. Returns whether the bucket now has all
+    /// of them.
     async fn move_to_bucket(
         &self,
         disk: &Arc<Disk>,
@@ -217,7 +223,7 @@ impl Store {
         moved: &mut BTreeSet<Digest>,
         reported: &mut Reported,
     ) -> bool {
-        // Each controller starts elsewhere, so that they share the work.
+        // Start at a random blob, so that the controllers share the work.
         let start = self.entropy.below(blobs.len() as u64);
         blobs.rotate_left(usize::try_from(start).unwrap_or(0));
         let mut uploaded = 0_u64;
@@ -246,7 +252,7 @@ impl Store {
         }
         let Some(opened) = disk.open_blob(&blob.digest).await.map_err(Error::disk)? else { return Ok(false) };
         let Err(error) = self.upload(bucket, blob, Arc::clone(&opened.file)).await else { return Ok(true) };
-        // A damaged file must not hold up the others. Another controller moves its own copy.
+        // Skip a damaged file, so that it does not block the other blobs. Another controller will upload its own copy.
         let is_intact = disk.verify(&blob.digest, &opened, Speed::Background).await.map_err(Error::disk)?;
         if is_intact { Err(error) } else { Ok(false) }
     }

@@ -1,7 +1,7 @@
-//! Getting a blob onto a majority of the controllers' disks.
+//! Replicates a blob to a majority of the controllers' disks.
 //!
-//! The committing controller offers its draft, and the others copy it. It installs its own copy last, so a commit that fails
-//! leaves nothing here.
+//! The committing controller offers its draft, and the other controllers copy it. It installs its own copy last, so a
+//! failed commit leaves no blob on its disk.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,19 +18,19 @@ use super::draft::{Draft, Turn};
 use super::read::Reach;
 use super::{ByteStream, Error, Store, Stored, blocking};
 
-/// The copies that are under way.
+/// The blob transfers in progress between this controller and its peers.
 #[derive(Default)]
 pub(super) struct Copying {
-    /// Drafts that other controllers may read.
+    /// The uploads being committed, whose files other controllers may read to make their copies.
     offered: Mutex<Vec<(Stored, Arc<File>)>>,
     /// One lock for each blob that is being copied to this disk.
     incoming: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// Withdraws the offer of a draft when it is dropped.
+/// A guard that stops offering a draft to other controllers when it is dropped.
 struct Offer<'a>(&'a Copying, Arc<File>);
 
-/// Writes a blob to this disk only.
+/// Writes a blob to this controller's disk, without replicating it.
 pub(super) async fn store_here(disk: &Arc<Disk>, digest: &Digest, body: ByteStream) -> Result<(), Error> {
     let turn = Draft::create(disk, digest.algorithm()).await?.turn().await?;
     turn.append(body).await?;
@@ -39,7 +39,7 @@ pub(super) async fn store_here(disk: &Arc<Disk>, digest: &Digest, body: ByteStre
     turn.install(digest).await
 }
 
-/// Waits until `needed` of `voters` results are successes, or until that has become impossible.
+/// Waits until `needed` of the `voters` have stored the blob. Returns an error as soon as that becomes impossible.
 pub(super) async fn majority(
     results: &mut mpsc::Receiver<Result<(), Error>>,
     voters: usize,
@@ -98,7 +98,8 @@ impl Drop for Offer<'_> {
 // === impl Store ===
 
 impl Store {
-    /// Returns once the blob is durable here and on a majority of the voters. The other copies continue in the background.
+    /// Replicates a draft, and returns once the blob is durable on this controller and on a majority of the voters. The
+    /// other copies continue in the background.
     pub(super) async fn replicate(&self, turn: &Turn, blob: &Stored) -> Result<(), Error> {
         let group = self.peers.group();
         let _offer = self.copying.offer(blob, turn.draft().file());
@@ -109,7 +110,7 @@ impl Store {
             self.spawn("blob copy", OnError::Log, async move {
                 let result = peer.replicate(&blob, source).await;
                 if peer.is_voter {
-                    // Nobody listens once a majority has responded.
+                    // The receiver is dropped once a majority has responded, so ignore send errors.
                     let _ = sender.try_send(result);
                 }
             });
@@ -119,7 +120,8 @@ impl Store {
         turn.install(&blob.digest).await
     }
 
-    /// Makes sure that this disk has an intact, durable copy whose grace period starts now. `source` is tried first.
+    /// Ensures that this controller's disk has an intact, durable copy of `blob`, and restarts its grace period. The
+    /// controller `source` is tried first.
     pub(super) async fn copy_here(self: &Arc<Self>, blob: &Stored, source: Option<u64>) -> Result<(), Error> {
         let (disk, digest) = (self.disk()?, &blob.digest);
         let _only_copy = self.copying.lock_of(digest).lock_owned().await;

@@ -1,4 +1,4 @@
-//! What other controllers call here. It never forwards, so a call cannot go in circles.
+//! The blob gRPC service that other controllers call. It never forwards a call, so calls cannot loop.
 
 use std::io;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl BlobPeers for Service {
             }
             Err(error) => Err(Status::unavailable(error.to_string())),
         });
-        // The server ends when its calls have, and the reader continues elsewhere.
+        // End the stream at shutdown, because the server waits for its calls. The reader continues from another source.
         Ok(Response::new(chunks.take_until(self.0.shutdown.token().clone().cancelled_owned()).boxed()))
     }
 
@@ -89,7 +89,7 @@ impl BlobPeers for Service {
     }
 }
 
-/// The content in the messages after the first.
+/// Returns the blob content from the messages of an append call that follow the first message.
 fn body(mut messages: Streaming<pb::AppendRequest>) -> ByteStream {
     Box::pin(async_stream::try_stream! {
         loop {

@@ -1,8 +1,9 @@
-//! Deleting the blobs that nothing references.
+//! The sweep, which deletes blobs that the state does not reference.
 //!
-//! A blob is deleted if two consecutive sweeps found it unreferenced in a linearized view, and its last commit is older than
-//! the grace period. The time is read before the view. So a commit that looks old enough had the whole grace period to get its
-//! command into that view, and a later commit is seen under the disk's lock or has another key in the bucket.
+//! A blob is deleted if two consecutive sweeps found it unreferenced in a linearizable view, and its last commit is
+//! older than the grace period. The time is read before the view, so a commit that appears old enough had the whole
+//! grace period to get its command into that view. A later commit is either seen under the disk's lock, or has a
+//! different key in the bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,21 +23,21 @@ use super::metrics::signed;
 use super::{Blobs, Error, Store, Stored, blocking, epoch_ms};
 use crate::raft::Consensus;
 
-/// What one sweep decides by.
+/// The inputs from which one sweep decides which blobs to delete.
 #[derive(Clone, Debug)]
 pub(super) struct Basis {
-    /// Read before the view.
+    /// The current time, which must be read before the view that `referenced` comes from.
     pub(super) now_ms: i64,
     pub(super) grace: Duration,
     pub(super) epoch_ms: i64,
     pub(super) referenced: Arc<BTreeMap<Digest, u64>>,
 }
 
-/// What the previous sweep found.
+/// The deletion candidates that the previous sweep found.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     unreferenced: BTreeSet<Digest>,
-    /// Blobs on the disk that the bucket has too.
+    /// The blobs on the disk that the bucket also has.
     moved: BTreeSet<Digest>,
     surplus: BTreeSet<Path>,
 }
@@ -107,15 +108,15 @@ impl Basis {
         Some(Self { now_ms, grace: store.settings.grace, epoch_ms, referenced })
     }
 
-    /// Whether an unreferenced file that was last committed at this time may be deleted.
+    /// Returns whether an unreferenced blob that was last committed at `committed_ms` may be deleted.
     pub(super) fn is_expired(&self, committed_ms: i64) -> bool {
         let is_held = committed_ms < self.epoch_ms && !self.has_passed(RESTORE_HOLD, self.epoch_ms);
         self.has_passed(self.grace, committed_ms) && !is_held
     }
 
-    /// The objects that are unreferenced, or are older copies of a referenced blob, and may be deleted.
+    /// Returns the bucket objects that may be deleted: unreferenced blobs, and older copies of referenced blobs.
     pub(super) fn surplus(&self, listing: &Listing) -> BTreeSet<Path> {
-        // Objects of another epoch are left alone until its cluster has been silent for a long time.
+        // Leave another epoch's objects alone until its installation has been inactive for `RESTORE_HOLD`.
         let is_ours = |copy: &&Object| {
             let seen = listing.epochs.get(&copy.epoch_ms).copied().unwrap_or(0);
             copy.epoch_ms == self.epoch_ms
@@ -165,7 +166,8 @@ impl Sweeper {
             } else if let Some(bucket) = &store.bucket
                 && bucket.has(&Stored { digest: digest.clone(), size: basis.referenced[&digest] }).await?
             {
-                // At the first sight, a sweep of the bucket with an older view may be about to delete that copy.
+                // Delete the local file only in the next sweep. A bucket sweep with an older view may be about to
+                // delete the bucket's copy.
                 self.moved.insert(digest.clone());
                 if moved.contains(&digest) {
                     blocking(move || disk.remove_if(&digest, |_| true)).await.map_err(Error::disk)?;

@@ -1,4 +1,5 @@
-//! One controller's store, on a temporary directory and on a bucket in memory. tests/e2e/blobs.rs has several controllers.
+//! Tests of a single controller's blob store, on a temporary directory and on an in-memory bucket. tests/e2e/blobs.rs
+//! covers several controllers.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
@@ -22,7 +23,8 @@ use super::*;
 const HOUR: Duration = Duration::from_secs(3_600);
 const HOUR_MS: i64 = 3_600_000;
 const WEEK_MS: i64 = RESTORE_HOLD.as_millis() as i64;
-/// Far ahead, so that the times in keys are later than those that the bucket in memory reports.
+/// A time far in the future, so that the timestamps in object keys are later than the modification times that the
+/// in-memory bucket reports.
 const NOW_MS: i64 = 4_000_000_000_000;
 
 struct Fixture {
@@ -82,7 +84,8 @@ fn body(content: &[u8]) -> ByteStream {
     stream::iter(chunks).boxed()
 }
 
-/// Its period is prime, so that a chunk in the wrong place shows.
+/// Returns test data that repeats every 251 bytes. The period is prime, so that a chunk at the wrong offset is
+/// detected.
 fn content(bytes: u64) -> Vec<u8> {
     let mut content = (0..=250).collect::<Vec<u8>>().repeat(bytes as usize / 251 + 1);
     content.truncate(bytes as usize);
@@ -185,7 +188,8 @@ async fn a_commit_that_races_the_sweep_wins() {
         let basis = fixture.basis(&[&used]);
         fixture.sweep(&mut sweeper, &basis).await;
         assert!(fixture.blobs.is_available(&gone).await, "one sweep deletes nothing");
-        // The sweep has its view and has marked the blob. The command of this commit is not in that view.
+        // The sweep has already taken its view of the state and marked the blob as unreferenced. The command that
+        // refers to this new upload is not in that view.
         fixture.put(b"again").await;
         fixture.sweep(&mut sweeper, &basis).await;
         for (blob, content) in [(&again, "again"), (&used, "used"), (&young, "young")] {
@@ -203,7 +207,8 @@ async fn no_interleaving_of_a_commit_and_a_deletion_loses_the_blob() {
         fixture.hand.advance(2 * HOUR);
         let (basis, disk, digest) = (fixture.basis(&[]), Arc::clone(fixture.disk()), blob.digest.clone());
         let (done, is_done) = std::sync::mpsc::channel::<()>();
-        // Each deletion decides under the lock, and then lingers so that the commit arrives meanwhile.
+        // Each deletion decides while it holds the lock, and waits there briefly so that the commit arrives during the
+        // deletion.
         let deleting = blocking(move || {
             disk.remove_if(&digest, |committed| {
                 let _ = is_done.recv_timeout(Duration::from_millis(20));
@@ -254,7 +259,7 @@ async fn damage_is_never_served_whole_and_a_new_upload_repairs_it() {
     let (small_blob, large_blob) = (fixture.put(&small).await, fixture.put(&large).await);
     let scrubbed = fixture.put(b"never read").await;
     [&small_blob, &large_blob, &scrubbed].into_iter().for_each(|blob| fixture.damage(blob));
-    // After a restart nothing is known about the files.
+    // A restarted store has not verified any of its files yet.
     let (directory, store) = (fixture.blobs.0.directory.as_ref().unwrap().path(), &fixture.blobs.0);
     let restarted =
         Store::new(&store.settings, Some(directory), store.clock.clone(), Entropy::system(), Shutdown::new());

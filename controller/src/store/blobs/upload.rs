@@ -1,4 +1,5 @@
-//! The uploads that this controller stages. They end with the process, because the state of their hash is in memory.
+//! The table of uploads that this controller stages. Uploads do not survive a restart, because their hash state is in
+//! memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,20 +16,19 @@ use super::draft::{Draft, Turn};
 use super::limits::{UPLOAD_IDLE, UPLOADS, UPLOADS_PER_OWNER};
 use super::{ByteStream, Error, Store, Stored};
 
-/// How often idle uploads are looked for.
+/// The interval between checks for idle uploads.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 
-/// How long a request for the offset waits for an append whose body has just broken off.
+/// How long a request for an upload's offset waits for an interrupted append to finish.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// Identifies an upload and the controller that stages it. Spelled like a UUID.
+/// Identifies an upload and the controller that stages it. Formatted like a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UploadId {
     pub(super) controller: u64,
     number: u64,
 }
 
-/// The text is not an upload id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an upload id")]
 pub struct ParseUploadIdError;
@@ -45,7 +45,7 @@ struct Upload {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Discards idle uploads until it is dropped.
+/// Periodically discards idle uploads. Runs until the future is dropped.
 pub(super) async fn expire(store: Arc<Store>) {
     loop {
         tokio::time::sleep(EXPIRY_PERIOD).await;
@@ -102,7 +102,7 @@ impl Table {
         Ok(Arc::clone(&upload.draft))
     }
 
-    /// Forgets an upload if it was installed or discarded.
+    /// Removes an upload from the table if its draft was installed or discarded.
     fn release(&self, id: UploadId, draft: &Draft) {
         if draft.is_closed() {
             self.uploads.lock().remove(&id);
@@ -184,7 +184,7 @@ impl Store {
         stored
     }
 
-    /// Makes a draft a durable blob. It stays open only if that can be retried.
+    /// Stores a draft as a durable blob. The draft stays open only after a failure that can be retried.
     async fn finish(&self, turn: &Turn, expected: Option<&Digest>) -> Result<Stored, Error> {
         let (blob, draft) = (turn.identify(expected).await?, turn.draft());
         let stored = match &self.bucket {

@@ -1,4 +1,4 @@
-//! Blobs and results as peers exchange them.
+//! Converts blobs and operation results to and from the messages that controllers exchange.
 
 use std::io;
 
@@ -17,7 +17,8 @@ pub(super) fn from_blob(blob: Option<pb::Blob>) -> Result<Stored, Status> {
     Ok(Stored { digest, size: blob.size })
 }
 
-/// A success is the outcome itself.
+/// Encodes a result as an `Outcome` message. An `Ok` value is returned unchanged, and an error sets the `failure`
+/// field.
 pub(super) fn to_outcome(result: Result<pb::Outcome, Error>) -> pb::Outcome {
     let empty = pb::Outcome::default();
     let (failure, outcome) = match result {

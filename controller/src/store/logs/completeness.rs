@@ -1,24 +1,25 @@
-//! How many disks are enough: the one rule of reads and of copies.
+//! The quorum rule for reading and copying the log archive: which disks together hold every acknowledged event.
 //!
-//! A voter may miss a write, whose majority are the others. Of `n` voters at most `n - majority` miss one, so that many and one
-//! more always include somebody who has it. Whoever became a voter later has what was written before only once it has
-//! copied it from enough of the others; until then it answers, and does not count. Votes may have been more when
-//! something was written, so a disk says how many it knows of, and the largest number counts. When everybody answers, that is
-//! all there is, whoever counts.
+//! A voter can miss a write if the other voters form a majority. Of `n` voters, at most `n - majority` miss a given
+//! write, so any `n - majority + 1` voters include one that has it. A controller that became a voter later has the
+//! earlier events only after it has copied them from enough other controllers. Until then it responds to reads, but
+//! does not count. There may have been more voters when an event was written, so each disk reports the largest voter
+//! count that it has seen, and the rule uses the maximum. If every voter responds, the result is complete, whichever
+//! disks count.
 //!
-//! The majorities of two memberships that follow each other overlap, since they differ by one voter, and a write is for one
-//! membership: a disk that was copied from refuses what is written for an older one (see [`super::copy`]).
+//! The majorities of two consecutive memberships overlap, because the memberships differ by one voter. Each write names
+//! one membership, and a disk that has been copied from rejects writes for an older membership (see [`super::copy`]).
 
 use berth_proto::peer::v1 as pb;
 use pb::LogArchiveMark as Mark;
 
-/// Of so many voters, how many may miss what was acknowledged.
+/// Returns how many of `voters` voters can miss an acknowledged write.
 const fn most_without(voters: u32) -> u32 {
     voters.saturating_sub(1) / 2
 }
 
-/// Whether these disks have everything between them that was acknowledged. `voters`: how many there are now; `silent`: from how
-/// many nothing was heard.
+/// Returns whether the disks with the marks in `heard` together hold every acknowledged event. `voters` is the current
+/// number of voters, and `silent` the number of voters that did not respond.
 pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: usize, silent: usize) -> bool {
     let (mut whole, mut most) = (0, u32::try_from(voters).unwrap_or(u32::MAX));
     for mark in heard.into_iter().filter(|mark| mark.is_whole) {
@@ -28,7 +29,7 @@ pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: u
     silent == 0 || whole > most_without(most)
 }
 
-/// What a disk may lack, once there are so many voters; none if that is no news.
+/// Returns a disk's completeness mark updated for a cluster of `voters` voters, or `None` if the mark does not change.
 pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     let voters = u32::try_from(voters).unwrap_or(u32::MAX);
     let since = if mark.voters_since == 0 { 0 } else { mark.voters_since.max(voters) };
@@ -36,8 +37,8 @@ pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     (seen != *mark).then_some(seen)
 }
 
-/// Whether a disk is to copy from others: it may lack what was written before it voted, or when there were more voters, of whom
-/// more could miss it.
+/// Returns whether a disk must copy events from other controllers. It may lack events from before it became a voter, or
+/// from a time with more voters, when more disks could miss a write.
 pub(super) fn is_behind(mark: &Mark, voters: usize) -> bool {
     !mark.is_whole || usize::try_from(mark.voters).is_ok_and(|most| most > voters)
 }

@@ -1,8 +1,8 @@
-//! Copying from disk to disk, page by page, in the order in which events arrived.
+//! Copies the log archive from one disk to another, page by page, in the order in which events arrived.
 //!
-//! An event's position is what it is, so a page that comes twice adds nothing. Before the first page, the disk that is copied
-//! from is told the membership it is for: from then on it refuses what is written for an older one. So whatever is
-//! acknowledged and not in the pages was written for a membership in which the copying controller votes.
+//! An event is identified by its position, so applying a page twice adds nothing. Before the first page, the source
+//! disk learns which membership the copy is for, and from then on rejects writes for older memberships. So every
+//! acknowledged event that is not in the pages was written for a membership in which the copying controller is a voter.
 
 use std::ops::Bound;
 
@@ -15,16 +15,16 @@ use super::disk::{Inner, decode};
 use super::{key, read};
 use crate::limits::{ARCHIVE_PAGE_BYTES, ARCHIVE_PAGE_STREAMS};
 
-/// A part of what another disk has, to be kept here.
+/// A page of streams and events copied from another controller, to be stored on this disk.
 pub(super) struct Page {
-    /// The controller it comes from.
+    /// The id of the controller that the page was copied from.
     pub(super) source: u64,
     pub(super) streams: Vec<pb::CopiedLogStream>,
-    /// How far that goes.
+    /// The progress of the copy after this page.
     pub(super) progress: Progress,
 }
 
-/// The next page.
+/// Reads the page of the archive that starts at the cursor `from`, or the first page if `from` is `None`.
 pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsResponse, fjall::Error> {
     let mark = Some(inner.mark());
     let mut page = Filling { inner, streams: Vec::new(), bytes: 0, looked_at: 0 };
@@ -35,7 +35,8 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
             number => match inner.slices.from(number) {
                 None => break None,
                 Some((found, slice)) => {
-                    // The one that was begun is gone: it was too old.
+                    // The slice that the cursor points into was dropped as the oldest. Continue at the start of the
+                    // next slice.
                     if found > number {
                         at = Cursor { slice: found, ..Cursor::default() };
                     }
@@ -51,7 +52,8 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
     Ok(pb::CopyLogsResponse { streams: page.streams, next, mark })
 }
 
-/// How far a copy is after a page: what the source may lack is what it could when the copying began.
+/// Returns the progress of a copy after the page `answer`. The source counts as complete only if it was already
+/// complete when the copy began.
 pub(super) fn progress(before: Option<&Progress>, answer: &pb::CopyLogsResponse) -> Progress {
     let mark = answer.mark.unwrap_or_default();
     let mark = match before.and_then(|before| before.mark) {
@@ -75,7 +77,8 @@ struct Filling<'a> {
 // === impl Filling ===
 
 impl Filling<'_> {
-    /// Adds what one slice has, or the streams themselves; where to go on if that does not fit.
+    /// Adds the events of `slice` to the page, or the stream records if `slice` is `None`. If the page fills up,
+    /// returns the cursor to resume from.
     fn fill(&mut self, at: &Cursor, slice: Option<&Keyspace>) -> Result<Option<Cursor>, fjall::Error> {
         let first = key::stream(at.group_id, &at.stream);
         for found in self.inner.streams.range(first.clone()..) {
@@ -103,7 +106,8 @@ impl Filling<'_> {
         Ok(None)
     }
 
-    /// Adds the events of a stream after a position; where that stopped if the page is full.
+    /// Adds a stream's events after the position `after` to the page. If the page fills up, returns the position to
+    /// resume after.
     fn events(
         &mut self,
         group_id: u64,

@@ -1,4 +1,4 @@
-//! One controller's part of the archive: what it has on its disk.
+//! One controller's local, on-disk replica of the log archive.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,58 +18,58 @@ use super::{Kind, copy, key, read};
 use crate::budget::Space;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
-/// The least that fjall takes. Twice what the memtables of a few slices hold.
+/// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few
+/// slices hold.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
-/// What is on disk. Cheap to clone.
+/// A handle to this controller's on-disk replica of an archive. Cheap to clone.
 #[derive(Clone)]
 pub struct Disk {
     files: Arc<Files>,
     orders: mpsc::Sender<Order>,
 }
 
-/// The files, which have to be opened anew after a write has failed: fjall takes none after it.
+/// The archive's database files. They must be reopened after a failed write, because fjall rejects all further writes.
 pub(super) struct Files {
     pub(super) kind: Kind,
     path: PathBuf,
     most_bytes: u64,
     opened: RwLock<Option<Arc<Inner>>>,
-    /// What this disk knows of itself and of others.
+    /// The disk's completeness mark, copy progress and other metadata.
     pub(super) known: Arc<RwLock<Known>>,
     reads: Semaphore,
 }
 
 pub(super) struct Inner {
     pub(super) database: Database,
-    /// [`pb::LogStreamRecord`] by group and name.
+    /// The [`pb::LogStreamRecord`] of each stream, keyed by group id and stream name.
     pub(super) streams: Keyspace,
-    /// Numbers of streams that are gone and whose events are not.
+    /// The local numbers of deleted streams whose events have not been removed yet.
     pub(super) garbage: Keyspace,
     pub(super) slices: Slices,
-    /// What `known` says, by name.
+    /// The persisted fields of `known`, keyed by name.
     pub(super) facts: Keyspace,
-    /// The same as that of [`Files`].
+    /// The disk's metadata, shared with [`Files`].
     pub(super) known: Arc<RwLock<Known>>,
 }
 
-/// What a disk knows of itself and of others.
+/// A disk's metadata: its completeness mark, the oldest accepted membership, copy progress and log group sizes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) mark: pb::LogArchiveMark,
-    /// Writes for memberships of a smaller number are refused.
+    /// The lowest accepted membership number. Writes for older memberships are rejected.
     pub(super) least_membership: u64,
-    /// How far the disks of other controllers were copied, by their ids.
+    /// The progress of the copy from each other controller, keyed by controller id.
     pub(super) copied: BTreeMap<u64, pb::LogCopyProgress>,
-    /// How much is here of each group, as the last sweep found it.
+    /// The bytes stored on this disk for each log group, as measured by the last sweep. `None` before the first sweep.
     pub(super) bytes_by_group: Option<Arc<BTreeMap<u64, u64>>>,
 }
 
-/// The names of [`Known`]'s members on disk; that of a copy is its prefix.
+/// The keys under which the fields of [`Known`] are stored. `COPIED` is a prefix, followed by a controller id.
 pub(super) const MARK: &str = "mark";
 pub(super) const LEAST_MEMBERSHIP: &str = "least-membership";
 pub(super) const COPIED: &str = "copied-";
 
-/// The archive cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("open the log archive in {}", path.display())]
 pub struct OpenError {
@@ -81,12 +81,14 @@ pub struct OpenError {
 // === impl Disk ===
 
 impl Disk {
-    /// Opens or creates the archive below `data_dir`. Nothing is written before the writer runs.
+    /// Opens or creates the container log archive under `data_dir`. Writes make no progress until the returned
+    /// [`Writer`] runs.
     pub fn open(data_dir: &Path, most_bytes: u64) -> Result<(Self, Writer), OpenError> {
         Self::open_as(Kind::Logs, data_dir, most_bytes)
     }
 
-    /// The same for an archive of any kind.
+    /// Opens or creates the archive of the given `kind` under `data_dir`. Writes make no progress until the returned
+    /// [`Writer`] runs.
     pub fn open_as(kind: Kind, data_dir: &Path, most_bytes: u64) -> Result<(Self, Writer), OpenError> {
         let path = data_dir.join(kind.name());
         let files = Files {
@@ -101,7 +103,7 @@ impl Disk {
             if !is_damage(&source) {
                 return Err(OpenError { path, source });
             }
-            // The other controllers have what was in it, and it is filled again.
+            // Move the corrupt archive aside and start with an empty one, which is refilled from the other controllers.
             let aside = path.with_extension("damaged");
             tracing::warn!(
                 error = %source,
@@ -119,7 +121,7 @@ impl Disk {
         Ok((Self { files: Arc::clone(&files), orders }, Writer::new(files, queue)))
     }
 
-    /// Keeps events. They are on disk when this returns.
+    /// Stores log events, and returns once they are on disk.
     pub async fn store(&self, request: pb::StoreLogsRequest) -> Result<(), WriteError> {
         self.order(Change::Store(request)).await
     }
@@ -130,20 +132,21 @@ impl Disk {
         answer.await.unwrap_or(Err(WriteError::Stopping))
     }
 
-    /// The events that are asked for, as far as they are here.
+    /// Returns the requested log events that this disk holds.
     pub async fn read(
         &self,
         request: pb::ReadLogEventsRequest,
     ) -> Result<pb::ReadLogEventsResponse, fjall::Error> {
         self.look(move |inner| {
-            // Before the look: who becomes whole meanwhile was not when it began.
+            // Take the completeness mark first: a disk that becomes complete during the read was incomplete when the
+            // read began.
             let mark = Some(inner.mark());
             Ok(pb::ReadLogEventsResponse { mark, ..read::events(inner, &request)? })
         })
         .await
     }
 
-    /// The streams that are asked for, as far as they are known here.
+    /// Returns the requested log streams that this disk knows of.
     pub async fn streams(
         &self,
         request: pb::ListLogStreamsRequest,
@@ -155,7 +158,7 @@ impl Disk {
         .await
     }
 
-    /// How much is here of some groups.
+    /// Returns the bytes that this disk stores for each requested log group, as of the last sweep.
     pub fn measure(&self, request: &pb::MeasureLogGroupsRequest) -> pb::MeasureLogGroupsResponse {
         let known = self.files.known.read();
         let bytes_of = |sizes: &Arc<BTreeMap<u64, u64>>| {
@@ -165,37 +168,37 @@ impl Disk {
         pb::MeasureLogGroupsResponse { bytes, mark: Some(known.mark) }
     }
 
-    /// A part of everything that is here, for another controller.
+    /// Returns one page of this disk's contents, for a controller that is copying the archive.
     pub async fn page(&self, request: pb::CopyLogsRequest) -> Result<pb::CopyLogsResponse, WriteError> {
         if request.membership > self.files.known.read().least_membership {
-            // Done when everything is written that was accepted before.
+            // The writer works in order, so this returns only after all previously accepted writes are on disk.
             self.order(Change::LeastMembership(request.membership)).await?;
         }
         let page = self.look(move |inner| copy::page(inner, request.from)).await;
         page.map_err(|error| WriteError::Disk(Arc::new(error)))
     }
 
-    /// Which archive it is, for log lines.
+    /// Returns the archive's name, for log messages.
     pub(super) fn name(&self) -> &'static str {
         self.files.kind.name()
     }
 
-    /// What may be missing here.
+    /// Returns the completeness mark, which describes the events that this disk may lack.
     pub fn mark(&self) -> pb::LogArchiveMark {
         self.files.known.read().mark
     }
 
-    /// How far the disks of others were copied.
+    /// Returns the progress of the copy from each other controller, keyed by controller id.
     pub(super) fn copied(&self) -> BTreeMap<u64, pb::LogCopyProgress> {
         self.files.known.read().copied.clone()
     }
 
-    /// What the archive takes on disk.
+    /// Returns the disk space that the archive's events use.
     pub fn bytes(&self) -> u64 {
         self.files.opened.read().as_ref().map_or(0, |inner| inner.slices.bytes())
     }
 
-    /// Whether there is not one event of a stream that is not known.
+    /// Returns whether every stored event belongs to an existing stream.
     #[cfg(test)]
     pub(super) fn inner_is_clean(&self) -> bool {
         let inner = self.files.open().expect("it is open");
@@ -228,13 +231,13 @@ impl fmt::Debug for Disk {
 // === impl Files ===
 
 impl Files {
-    /// The files, if they are open.
+    /// Returns the open database, or an error if it is closed after a failed write.
     fn get(&self) -> Result<Arc<Inner>, fjall::Error> {
         let closed = || fjall::Error::Io(std::io::Error::other("the log archive is being reopened"));
         self.opened.read().clone().ok_or_else(closed)
     }
 
-    /// The files, opened if they are not.
+    /// Returns the database, opening it first if it is closed.
     pub(super) fn open(&self) -> Result<Arc<Inner>, fjall::Error> {
         let mut opened = self.opened.write();
         if let Some(inner) = &*opened {
@@ -245,23 +248,23 @@ impl Files {
         Ok(inner)
     }
 
-    /// Lets go of the files; whoever reads them now ends first.
+    /// Releases the database. It closes once the reads in progress have finished.
     pub(super) fn close(&self) {
         self.opened.write().take();
     }
 
-    /// What there is of the disk.
+    /// Returns the total and free space of the file system that holds the archive.
     pub(super) fn space(&self) -> std::io::Result<Space> {
         Space::of(&self.path)
     }
 
-    /// What the slices may have now.
+    /// Returns how many bytes the archive's slices may currently use.
     pub(super) fn allowance(&self, space: Space, used: u64) -> u64 {
         self.kind.allowance(space, used, self.most_bytes)
     }
 }
 
-/// Whether bytes are not what they were, rather than out of reach.
+/// Returns whether an error means that the data is corrupt, rather than just inaccessible.
 fn is_damage(error: &fjall::Error) -> bool {
     match error {
         fjall::Error::Io(error) => matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof),
@@ -289,7 +292,7 @@ impl Inner {
             .cache_size(ARCHIVE_CACHE_BYTES)
             .max_journaling_size(JOURNAL_BYTES)
             .worker_threads(1)
-            // Flushed by the writer, once for all that waits.
+            // The writer syncs the journal itself, once for each batch of pending writes.
             .manual_journal_persist(true)
             .open()?;
         let is_new = !database.list_keyspace_names().iter().any(|name| **name == *"streams");
@@ -306,12 +309,12 @@ impl Inner {
         })
     }
 
-    /// What is known of a stream.
+    /// Returns the record of a log stream, or `None` if this disk has no record of it.
     pub(super) fn stream(&self, group: u64, name: &str) -> Result<Option<pb::LogStreamRecord>, fjall::Error> {
         self.streams.get(key::stream(group, name))?.map(|bytes| decode(&bytes)).transpose()
     }
 
-    /// The streams of a group whose names begin with the prefix, from one on.
+    /// Iterates over the streams of a log group whose names start with `prefix` and sort after `after`.
     pub(super) fn streams_of(
         &self,
         group: u64,
@@ -333,7 +336,8 @@ impl Inner {
 // === impl Known ===
 
 impl Known {
-    /// A disk from before there were marks was never copied to, and was a voter's: nothing is missing.
+    /// Loads a disk's metadata. An existing archive without a completeness mark predates marks. It belonged to a voter
+    /// and was never a copy target, so it counts as complete.
     fn read(facts: &Keyspace, is_new: bool) -> Result<Self, fjall::Error> {
         let without_mark = pb::LogArchiveMark { is_whole: !is_new, ..Default::default() };
         let mut known = Self { mark: without_mark, ..Self::default() };

@@ -1,7 +1,8 @@
-//! What makes a disk whole: it copies from others what it may lack, in the background, until it has all of it.
+//! The background task that completes a disk's log archive, by copying the events that it may lack from other
+//! controllers.
 //!
-//! How far each copy is stands on the disk, so that a controller that starts again goes on. One who has everything copies
-//! nothing; the first controller of a cluster has everything.
+//! The progress of each copy is stored on disk, so a restarted controller resumes it. A complete disk copies nothing.
+//! The first controller of a Raft cluster starts out complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,28 +18,28 @@ use super::writer::{Change, WriteError};
 use super::{Disk, completeness};
 use crate::error::Unavailable;
 
-/// How often is looked at who votes.
+/// The interval between checks of the set of voters.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The longest pause after another controller gave no page.
+/// The maximum backoff after a failure to copy a page from another controller.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// Who votes, as one membership says.
+/// The voters of one Raft membership.
 #[derive(Clone, Debug, Default)]
 pub struct Voters {
-    /// The number of the membership; a later one has a greater number.
+    /// The membership's number. Later memberships have greater numbers.
     pub number: u64,
-    /// Whether this controller is one of them.
+    /// Whether this controller is a voter.
     pub has_this: bool,
-    /// The others: id and address.
+    /// The addresses of the other voters, keyed by controller id.
     pub others: BTreeMap<u64, String>,
 }
 
-/// The other controllers, as whoever copies from them sees them.
+/// Access to the other controllers, for copying their log archives.
 #[async_trait]
 pub trait Others: Send + Sync {
-    /// Who votes now.
+    /// Returns the current voters.
     fn voters(&self) -> Voters;
-    /// A page of what the one at this address has.
+    /// Fetches a page of the log archive from the controller at `address`.
     async fn page(
         &self,
         address: &str,
@@ -46,19 +47,18 @@ pub trait Others: Send + Sync {
     ) -> Result<pb::CopyLogsResponse, Unavailable>;
 }
 
-/// Why copying stopped.
+/// The reason why a copy of the log archive stopped early.
 #[derive(Debug, thiserror::Error)]
 enum Stopped {
     #[error("cannot copy logs from another controller")]
     Source(#[source] Unavailable),
     #[error(transparent)]
     Disk(#[from] WriteError),
-    /// Who votes has changed.
     #[error("the set of voters has changed")]
     Changed,
 }
 
-/// Fills a disk, whenever it may lack something, until it is dropped.
+/// Copies events from the other controllers whenever `disk` may lack some. Runs until the future is dropped.
 pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
     let mut backoff = Backoff::new(PERIOD, LONGEST_PAUSE, entropy);
     loop {
@@ -80,12 +80,14 @@ pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
     }
 }
 
-/// Copies what this disk may lack, if that is so.
+/// Updates the disk's completeness mark for the current voters, and copies from the other controllers if the disk may
+/// lack events.
 async fn round(disk: &Disk, others: &impl Others) -> Result<(), Stopped> {
     let voters = others.voters();
     let mark = disk.mark();
     if !voters.has_this {
-        // What is written now is not for this one. Before it has heard of any voter, it knows nothing.
+        // A non-voter receives no writes, so its disk stops being complete. If no voter is known yet, the membership is
+        // unknown and the mark is left alone.
         if mark.is_whole && !voters.others.is_empty() {
             disk.order(Change::Mark(Mark::default())).await?;
         }
@@ -105,7 +107,8 @@ async fn round(disk: &Disk, others: &impl Others) -> Result<(), Stopped> {
     copy(disk, others, &voters).await
 }
 
-/// Copies from one after the other until that is enough. Those that may lack something themselves come last.
+/// Copies from the other voters, one at a time, until the disk is complete. Voters whose own disks are incomplete are
+/// tried last.
 async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), Stopped> {
     let mut failure = None;
     for only_whole in [true, false] {
@@ -128,7 +131,7 @@ async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), 
     failure.map_or(Ok(()), Err)
 }
 
-/// Whether enough was copied to have everything.
+/// Returns whether enough voters have been copied in full for this disk to hold every acknowledged event.
 fn is_done(disk: &Disk, voters: &Voters) -> bool {
     let copied = disk.copied();
     let complete = |id: &u64| copied.get(id).filter(|progress| progress.next.is_none())?.mark;

@@ -1,22 +1,22 @@
-//! How streams and events are named on disk, so that the order of bytes is the order of reading.
+//! The on-disk keys of log streams and events, encoded so that byte order equals read order.
 
 use berth_model::logs::Position;
 
-/// Bytes of an event's key: its stream's number, its time, its order, its origin.
+/// The length of an event's key, which holds the stream number, timestamp, order and origin.
 const EVENT_BYTES: usize = 32;
 
-/// The key of an event.
+/// Encodes the key of a log event.
 pub(super) fn event(stream: u64, at: Position) -> [u8; EVENT_BYTES] {
     let mut key = [0; EVENT_BYTES];
     key[..8].copy_from_slice(&stream.to_be_bytes());
-    // Negative times before positive ones.
+    // Flip the sign bit, so that negative timestamps sort before positive ones.
     key[8..16].copy_from_slice(&(at.timestamp_ms.cast_unsigned() ^ 1 << 63).to_be_bytes());
     key[16..24].copy_from_slice(&at.order.to_be_bytes());
     key[24..].copy_from_slice(&at.origin.to_be_bytes());
     key
 }
 
-/// The position in the key of an event; none if it is not one.
+/// Decodes the position from an event's key. Returns `None` if the key is too short.
 pub(super) fn position(key: &[u8]) -> Option<Position> {
     let number = |at: usize| Some(u64::from_be_bytes(key.get(at..at + 8)?.try_into().ok()?));
     Some(Position {
@@ -26,12 +26,12 @@ pub(super) fn position(key: &[u8]) -> Option<Position> {
     })
 }
 
-/// The key of a stream.
+/// Encodes the key of a log stream.
 pub(super) fn stream(group: u64, name: &str) -> Vec<u8> {
     [&group.to_be_bytes(), name.as_bytes()].concat()
 }
 
-/// The group in the key of a stream.
+/// Decodes the first eight bytes of a key as a big-endian number. In a stream's key, this is the log group's id.
 pub(super) fn group(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(key.get(..8)?.try_into().ok()?))
 }

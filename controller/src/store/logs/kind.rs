@@ -1,4 +1,4 @@
-//! The two archives that a controller has, and how they differ.
+//! The two kinds of archive on a controller, container logs and the audit trail, and how they differ.
 
 use berth_proto::peer::v1 as pb;
 use tonic::{Code, Request, Response, Status};
@@ -6,7 +6,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::budget::Space;
 use crate::raft::PeerClient;
 
-/// Which archive it is.
+/// The kind of data that an archive stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Container logs.
@@ -18,7 +18,7 @@ pub enum Kind {
 // === impl Kind ===
 
 impl Kind {
-    /// Its directory below the data directory, and its name in log lines.
+    /// Returns the archive's name, which is used for its subdirectory of the data directory and in log messages.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Logs => "logs",
@@ -26,7 +26,7 @@ impl Kind {
         }
     }
 
-    /// The bytes of the disk that it leaves free.
+    /// Returns how many bytes of the file system this archive must leave free.
     pub(super) fn floor(self, space: Space) -> u64 {
         match self {
             Self::Logs => space.reserve() + space.audit_headroom(),
@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    /// What it may use now, if it uses `used` and is configured with `most`.
+    /// Returns how many bytes this archive may use, given its current size `used` and its configured maximum `most`.
     pub(super) fn allowance(self, space: Space, used: u64, most: u64) -> u64 {
         match self {
             Self::Logs => space.allowance(used, u64::MAX).saturating_sub(space.audit_headroom()).min(most),
@@ -42,7 +42,8 @@ impl Kind {
         }
     }
 
-    /// Stores events on another controller. Returns false if its version has no such archive.
+    /// Stores events on another controller. Returns `false` if that controller's version does not support this kind of
+    /// archive.
     pub(super) async fn store(
         self,
         mut peer: PeerClient,
@@ -54,7 +55,8 @@ impl Kind {
         }
     }
 
-    /// Reads events from another controller. One without the archive has nothing, and does not count as complete.
+    /// Reads events from another controller. A controller that does not support this kind of archive yields an empty
+    /// result that is marked incomplete.
     pub(super) async fn read(
         self,
         mut peer: PeerClient,
@@ -67,7 +69,8 @@ impl Kind {
         }
     }
 
-    /// A page of another controller's disk. One without the archive has an empty disk.
+    /// Fetches a page of another controller's archive. A controller that does not support this kind of archive yields
+    /// an empty page.
     pub(super) async fn page(
         self,
         mut peer: PeerClient,
@@ -98,7 +101,7 @@ mod tests {
     fn container_logs_give_way_to_the_audit_trail() {
         let (total, most) = (100 * GIB, u64::MAX);
         let empty = Space { total, free: total };
-        // The logs take all that they may. Then the trail grows step by step, and the logs shrink.
+        // Container logs first use their whole allowance. Then the audit trail grows step by step, and the logs shrink.
         let (mut logs, mut audit) = (Kind::Logs.allowance(empty, 0, most), 0);
         for _ in 0..100 {
             let space = |logs, audit| Space { total, free: total - logs - audit };

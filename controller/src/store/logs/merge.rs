@@ -1,4 +1,4 @@
-//! One answer out of those of several controllers, each of which may lack what another has.
+//! Merges the log archive responses of several controllers, each of which may lack data that another has.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -7,13 +7,14 @@ use berth_model::core::limits::LOG_BYTES_PER_ANSWER;
 use berth_model::logs::Position;
 use berth_proto::peer::v1 as pb;
 
-/// The events of a majority, each once.
+/// Merges the events that a majority of the controllers returned, and removes duplicates.
 pub(super) fn events(
     request: &pb::ReadLogEventsRequest,
     answers: Vec<pb::ReadLogEventsResponse>,
 ) -> pb::ReadLogEventsResponse {
     let compare = |a: &Position, b: &Position| if request.descending { b.cmp(a) } else { a.cmp(b) };
-    // Beyond the point where the first of them stopped, nobody knows what that one has.
+    // Cut the result at the earliest position where a partial response ended: that controller's later events are
+    // unknown.
     let stopped =
         answers.iter().filter(|answer| answer.is_partial).filter_map(|answer| answer.reached.as_ref());
     let mut reached = stopped.map(Position::from_message).min_by(compare);
@@ -49,7 +50,7 @@ pub(super) fn events(
     }
 }
 
-/// How many of them one answer may have; one at least.
+/// Returns how many of the `found` events fit in one response. The first event is exempt from the byte limit.
 fn fitting(found: &[(Position, pb::FoundLogEvent)], limit: u32) -> usize {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut bytes = 0;
@@ -61,7 +62,7 @@ fn fitting(found: &[(Position, pb::FoundLogEvent)], limit: u32) -> usize {
     fits.count()
 }
 
-/// What a majority knows of streams, each once, those included that are deleted.
+/// Merges the stream lists of several controllers into one record per stream, including deleted streams.
 pub(super) fn streams(lists: Vec<Vec<pb::LogStreamRecord>>) -> Vec<pb::LogStreamRecord> {
     let mut by_name: BTreeMap<String, pb::LogStreamRecord> = BTreeMap::new();
     for record in lists.into_iter().flatten() {
@@ -75,7 +76,8 @@ pub(super) fn streams(lists: Vec<Vec<pb::LogStreamRecord>>) -> Vec<pb::LogStream
     by_name.into_values().collect()
 }
 
-/// How much there is of each group. Who was away has less than there is, so the most counts. None: nobody knows.
+/// Returns the largest reported size of each log group, because a controller that was down stores too little. Returns
+/// `None` if no controller has measured the groups yet.
 pub(super) fn sizes(answers: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u64>> {
     let known = answers.into_iter().map(|answer| answer.bytes).filter(|bytes| !bytes.is_empty());
     known.reduce(|most, other| most.into_iter().zip(other).map(|(a, b)| a.max(b)).collect())
@@ -83,7 +85,7 @@ pub(super) fn sizes(answers: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u6
 
 fn join(known: &mut pb::LogStreamRecord, other: &pb::LogStreamRecord) {
     let deleted_at_ms = known.deleted_at_ms.max(other.deleted_at_ms);
-    // What somebody knows who has not heard of the deletion is of the stream that was.
+    // A record created before the latest deletion describes the deleted stream: its controller missed the deletion.
     let is_of_now = |record: &pb::LogStreamRecord| record.created_at_ms > deleted_at_ms;
     match (is_of_now(known), is_of_now(other)) {
         (true, true) => {

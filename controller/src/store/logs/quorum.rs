@@ -1,4 +1,4 @@
-//! The archive as a whole: every controller's disk, of which a majority is enough.
+//! The replicated log archive: reads and writes go to every controller's disk, and need a majority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,27 +22,28 @@ use crate::raft::membership::Member;
 use crate::raft::{Consensus, ControllerId, PeerClient};
 use crate::store::logs::LogArchive;
 
-/// How long a controller may take to have events on its disk.
+/// The timeout for another controller to store events on its disk.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a controller may take to answer a read.
+/// The timeout for a controller to respond to a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a read that has a majority waits for the others, who may have what only a minority has.
+/// How long a read that already has a complete majority waits for the remaining controllers, which may hold events that
+/// only a minority stored.
 const STRAGGLERS: Duration = Duration::from_millis(200);
 
-/// How long it waits for them if the majority may lack something.
+/// How long a read waits for the remaining controllers if the majority that responded may lack events.
 const COMPLETION: Duration = Duration::from_secs(5);
 
 const INCOMPLETE: &str = "Older events may be missing: a new controller has not copied them yet, and another \
                           controller is not responding.";
 
-/// The archive of all controllers. Cheap to clone.
+/// An archive that is replicated across all controllers. Cheap to clone.
 #[derive(Clone)]
 pub struct Quorum {
     kind: Kind,
     consensus: Consensus,
-    /// None in a simulation, which keeps no logs.
+    /// This controller's replica. `None` in simulations, which store no logs.
     disk: Option<Disk>,
-    /// Copies on their way to each of the others: one who is slow is left out rather than waited for.
+    /// Limits the writes in flight to each other controller. A slow controller is skipped rather than waited for.
     copies: Arc<Mutex<BTreeMap<ControllerId, Arc<Semaphore>>>>,
     shutdown: Shutdown,
 }
@@ -50,29 +51,30 @@ pub struct Quorum {
 // === impl Quorum ===
 
 impl Quorum {
-    /// The archive of the controllers that take part in `consensus`, of which this one has `disk`.
+    /// Creates the container log archive of the controllers in `consensus`. `disk` is this controller's replica.
     pub fn new(consensus: Consensus, disk: Option<Disk>, shutdown: Shutdown) -> Self {
         Self { kind: Kind::Logs, consensus, disk, copies: Arc::default(), shutdown }
     }
 
-    /// The same for an archive of another kind.
+    /// Sets the kind of archive, which defaults to container logs.
     #[must_use]
     pub fn of(self, kind: Kind) -> Self {
         Self { kind, ..self }
     }
 
-    /// This controller's part.
+    /// Returns this controller's replica, or an error if it stores no logs.
     pub fn disk(&self) -> Result<&Disk, Unavailable> {
         self.disk.as_ref().ok_or_else(|| Unavailable("this controller does not store logs".into()))
     }
 
-    /// Who votes, and the number of the membership that says so.
+    /// Returns the number of the current Raft membership, and its voters.
     fn voting(&self) -> (u64, Vec<Member>) {
         let (number, members) = self.consensus.numbered_members();
         (number, members.into_iter().filter(|member| member.voter).collect())
     }
 
-    /// Sends events to one controller, this one or another; false if its version has no archive of this kind.
+    /// Stores events on one controller, local or remote. Yields `false` if that controller's version does not support
+    /// this kind of archive.
     fn copy(
         &self,
         member: &Member,
@@ -106,8 +108,8 @@ impl Quorum {
         .boxed()
     }
 
-    /// The responses of a majority and of whoever else is quick, and whether they have everything between them. If not, the
-    /// client is warned.
+    /// Queries all voters. Returns the responses of a majority and of any other voter that responds in time, and
+    /// whether together they are complete. If they are not, adds a warning for the client.
     async fn ask<A: Marked + Send + 'static>(
         &self,
         here: impl Fn(Disk) -> BoxFuture<'static, Result<A, Unavailable>>,
@@ -166,16 +168,18 @@ impl LogArchive for Quorum {
         let (sender, mut answers) = mpsc::channel(voters.len().max(1));
         for member in &voters {
             let (copy, sender) = (self.copy(member, request.clone()), sender.clone());
-            // Goes on when a majority has it: the others are to have it as well.
+            // Write in a background task, so that slower controllers still get the events after a majority has
+            // acknowledged them.
             self.shutdown.spawn("log copy", OnError::Log, async move {
-                // Nobody listens any more when a majority was faster.
+                // The receiver is dropped once a majority has acknowledged the write.
                 let _ = sender.send(copy.await).await;
                 Ok::<(), std::convert::Infallible>(())
             });
         }
         drop(sender);
         let (mut kept, mut failure) = (0, Unavailable("no controller is available".into()));
-        // An older controller counts if another has the events: it copies them once it is upgraded.
+        // A controller that is too old to support this archive counts towards the majority if another controller stored
+        // the events: it copies them once it is upgraded.
         let mut is_on_disk = false;
         while let Some(answer) = answers.recv().await {
             match answer {
@@ -241,7 +245,7 @@ impl LogArchive for Quorum {
                     .boxed()
             };
             let (answers, _) = self.ask(here, there).await?;
-            // What comes after the end of the shortest list is asked for again.
+            // Streams beyond the earliest end of a partial list are dropped here and requested again in the next round.
             let ends = answers.iter().filter(|answer| answer.is_partial);
             let end = ends.filter_map(|answer| answer.streams.last().map(|last| last.name.clone())).min();
             found.extend(merge::streams(answers.into_iter().map(|answer| answer.streams).collect()));
@@ -256,7 +260,7 @@ impl LogArchive for Quorum {
     }
 }
 
-/// How long a controller may take for a page that another one copies.
+/// The timeout for fetching one page of the archive from another controller.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
@@ -283,9 +287,9 @@ impl Others for Quorum {
     }
 }
 
-/// An answer of a disk.
+/// A response that carries the completeness mark of the disk that it was read from.
 trait Marked {
-    /// What that disk may lack.
+    /// Returns the completeness mark, which describes the events that the responding disk may lack.
     fn mark(&self) -> pb::LogArchiveMark;
 }
 
@@ -309,7 +313,7 @@ impl Marked for pb::MeasureLogGroupsResponse {
     }
 }
 
-/// Of a controller from before there were marks.
+/// The completeness mark assumed for responses from controller versions that predate marks.
 const UNMARKED: pb::LogArchiveMark = pb::LogArchiveMark { is_whole: true, voters: 0, voters_since: 0 };
 
 fn unavailable(error: impl std::fmt::Display) -> Unavailable {

@@ -1,4 +1,4 @@
-//! Reading one disk: the events of some streams, in one order.
+//! Reads log streams and events from one disk, merging the events of several streams into one order.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use crate::limits::{ARCHIVE_LOOKED_AT_BYTES, ARCHIVE_LOOKED_FOR, ARCHIVE_STREAMS_PER_LIST};
 
-/// What is read from: the events of one stream in one slice.
+/// One input of the merge: the events of one stream in one slice.
 struct Source {
-    /// Its place among the streams.
+    /// The index of the stream in the list of streams being read.
     stream: usize,
     events: Box<dyn Iterator<Item = fjall::Guard> + Send>,
 }
 
-/// The next event of a source.
+/// The next event of a [`Source`], as an entry of the merge heap.
 struct Head {
     at: Position,
     stream: usize,
@@ -30,7 +30,7 @@ struct Head {
     descending: bool,
 }
 
-/// Streams that a controller knows, by name.
+/// Returns a page of the requested log streams on this disk, sorted by name.
 pub(super) fn streams(
     inner: &Inner,
     request: &pb::ListLogStreamsRequest,
@@ -41,7 +41,7 @@ pub(super) fn streams(
     Ok(pb::ListLogStreamsResponse { streams, is_partial: found.next().is_some(), mark: None })
 }
 
-/// Events that a controller has.
+/// Returns a page of the requested log events on this disk.
 pub(super) fn events(
     inner: &Inner,
     request: &pb::ReadLogEventsRequest,
@@ -50,7 +50,7 @@ pub(super) fn events(
     let from = position(&request.from).unwrap_or(Position::at(i64::MIN));
     let until = position(&request.until).unwrap_or(Position::at(i64::MAX));
     let mut answer = pb::ReadLogEventsResponse::default();
-    // It was read before, or it would not have come here.
+    // The filter pattern was validated before the request was sent, so parsing should not fail.
     let Ok(pattern) = Pattern::parse(&request.filter_pattern) else { return Ok(answer) };
     let records = wanted(inner, request)?;
     let deleted = records.iter().filter(|record| record.deleted_at_ms > 0);
@@ -82,7 +82,7 @@ pub(super) fn events(
             answer.is_partial = true;
             break;
         }
-        // The same event, sent again after a slice was closed.
+        // Skip a duplicate: an event that was resent after its slice was closed is stored in two slices.
         if last.replace((head.stream, head.at)) == Some((head.stream, head.at)) {
             continue;
         }
@@ -110,13 +110,13 @@ fn wanted(
     named.filter_map(Result::transpose).collect()
 }
 
-/// When it was taken in, and what was written.
+/// Splits the stored value of a log event into its ingestion time, in Unix milliseconds, and its message.
 pub(super) fn split(value: &[u8]) -> Option<(i64, String)> {
     let (ingested_at, message) = value.split_at_checked(8)?;
     Some((i64::from_be_bytes(ingested_at.try_into().ok()?), String::from_utf8_lossy(message).into_owned()))
 }
 
-/// Several sources, each in order, as one.
+/// A k-way merge of sorted event sources.
 struct Merge {
     sources: Vec<Source>,
     heads: BinaryHeap<Head>,
@@ -158,7 +158,7 @@ impl Merge {
 // === impl Head ===
 
 impl Head {
-    /// The greatest comes first out of a heap.
+    /// Returns the sort key for the max-heap: the event that must be read next has the greatest rank.
     fn rank(&self) -> (Option<Position>, Option<Reverse<Position>>, Reverse<usize>) {
         let descending = self.descending.then_some(self.at);
         let ascending = (!self.descending).then_some(Reverse(self.at));

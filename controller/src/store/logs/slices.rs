@@ -1,24 +1,27 @@
-//! The slices of one disk: events by when they arrived. The newest is written to; the oldest goes when there is too much.
+//! The slices of one disk, which partition log events by arrival time. Writes go to the newest slice, and the oldest is
+//! dropped when the archive is full.
 
 use std::collections::BTreeMap;
 
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::RwLock;
 
-/// How many slices the space is for. One more makes the oldest go, so at most this part of a full archive is lost at once.
+/// The number of slices that the archive's space is divided into. A full archive drops one slice at a time, so it loses
+/// at most this fraction of its events at once.
 const SLICES: u64 = 16;
 
-/// A slice is not closed before it has this much, however little space there is.
+/// The minimum size at which a slice is closed, however little space the archive has.
 const LEAST_BYTES: u64 = 1 << 20;
 
-/// What of the newest events is held in memory until it is sorted into files: this part of the space, within bounds.
+/// A slice's memtable, which buffers the newest events in memory, gets the archive's maximum size divided by this
+/// number, clamped to the bounds below.
 const MEMTABLE_PART: u64 = 64;
 const MOST_MEMTABLE_BYTES: u64 = 8 << 20;
 const LEAST_MEMTABLE_BYTES: u64 = 256 << 10;
 
 const PREFIX: &str = "events-";
 
-/// All slices, by number.
+/// All slices of a disk, keyed by slice number.
 pub(super) struct Slices {
     database: Database,
     by_number: RwLock<BTreeMap<u64, Keyspace>>,
@@ -42,19 +45,19 @@ impl Slices {
         Ok(slices)
     }
 
-    /// The one that is written to.
+    /// Returns the newest slice, which receives all writes, and its number.
     pub(super) fn newest(&self) -> (u64, Keyspace) {
         let slices = self.by_number.read();
         let (number, slice) = slices.last_key_value().expect("there is a slice from the beginning");
         (*number, slice.clone())
     }
 
-    /// The number of the one that goes next.
+    /// Returns the number of the oldest slice, which is dropped next.
     pub(super) fn oldest(&self) -> u64 {
         self.by_number.read().keys().next().copied().unwrap_or_default()
     }
 
-    /// Those between two, the two included.
+    /// Returns the slices numbered from `first` to `last`, inclusive.
     pub(super) fn between(&self, first: u64, last: u64) -> Vec<Keyspace> {
         if first > last {
             return Vec::new();
@@ -62,17 +65,18 @@ impl Slices {
         self.by_number.read().range(first..=last).map(|(_, slice)| slice.clone()).collect()
     }
 
-    /// The first one with this number or a greater one.
+    /// Returns the first slice whose number is at least `number`.
     pub(super) fn from(&self, number: u64) -> Option<(u64, Keyspace)> {
         self.by_number.read().range(number..).next().map(|(number, slice)| (*number, slice.clone()))
     }
 
-    /// All of them.
+    /// Returns all slices, oldest first.
     pub(super) fn all(&self) -> Vec<Keyspace> {
         self.by_number.read().values().cloned().collect()
     }
 
-    /// Begins a slice when the newest is full, and lets the oldest go while there is more than `allowed`. How many went.
+    /// Starts a new slice if the newest is full, and drops the oldest slices while the archive exceeds `allowed` bytes.
+    /// Returns the number of dropped slices.
     pub(super) fn make_room(&self, allowed: u64) -> Result<usize, fjall::Error> {
         let (number, newest) = self.newest();
         if newest.disk_space() >= (allowed / SLICES).max(LEAST_BYTES) {
@@ -95,7 +99,7 @@ impl Slices {
         Ok(gone)
     }
 
-    /// What all slices take on disk.
+    /// Returns the disk space that all slices use.
     pub(super) fn bytes(&self) -> u64 {
         self.by_number.read().values().map(Keyspace::disk_space).sum()
     }

@@ -1,4 +1,4 @@
-//! What is too old leaves the disk, and what belongs to no group any more.
+//! Periodically removes expired log events, and the events of deleted log groups, from the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use super::Disk;
 use super::writer::Change;
 use crate::raft::Consensus;
 
-/// How often. Reads leave out what is too old, so this is only about space.
+/// The interval between sweeps. Reads already skip expired events, so sweeping only frees space.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Since when each group keeps its events.
+/// The retention cutoff of each log group: older events have expired.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expiry {
-    /// By the group's id; `None`: since ever.
+    /// The cutoffs in Unix milliseconds, keyed by group id. `None` means that the group's events never expire.
     groups: BTreeMap<u64, Option<i64>>,
 }
 
@@ -27,18 +27,19 @@ impl Expiry {
         Self { groups: groups.into_iter().map(before).collect() }
     }
 
-    /// Before which time events of a group are to go: all, when there is no such group.
+    /// Returns the time before which a log group's events have expired, or `None` if they never expire. All events of
+    /// an unknown group have expired.
     pub(super) fn before(&self, group: u64) -> Option<i64> {
         self.groups.get(&group).copied().unwrap_or(Some(i64::MAX))
     }
 }
 
-/// Sweeps until it is dropped.
+/// Periodically removes expired log events from `disk`. Runs until the future is dropped.
 pub async fn sweep(disk: Disk, consensus: Consensus) {
     let mut ticks = tokio::time::interval(PERIOD);
     loop {
         ticks.tick().await;
-        // Only a state that has every group whose events may be here can say that there is no such group.
+        // Use a linearizable view: a stale view could lack a new log group, whose events would then be deleted.
         let Ok(view) = consensus.linearize().await else { continue };
         let now = Timestamp::from_unix_ms(consensus.expiry_clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
@@ -50,10 +51,10 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
 // === impl Disk ===
 
 impl Disk {
-    /// Removes the events of each group that are older than its time, and all events of other groups.
+    /// Removes the events of each listed log group that are older than its cutoff, and all events of unlisted groups.
     pub(crate) async fn expire(&self, groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) {
         for change in [Change::Expire(Expiry::new(groups)), Change::Collect] {
-            // The writer tells what went wrong.
+            // The writer logs any error.
             let _ = self.order(change).await;
         }
     }

@@ -1,4 +1,4 @@
-//! One disk, over its life, and answers of several.
+//! Tests of a single disk of the log archive, and of merging the responses of several disks.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,7 @@ mod failing;
 pub(super) const GROUP: u64 = 7;
 pub(super) const MIB: u64 = 1 << 20;
 
-/// A disk whose writer runs until it is dropped.
+/// A test disk whose writer task is running.
 pub(super) struct Running {
     pub(super) disk: Disk,
     shutdown: Shutdown,
@@ -121,7 +121,7 @@ async fn a_full_archive_drops_the_oldest_and_keeps_within_its_bound() {
     let most = 24 * MIB;
     let mut last = 0;
     for round in 0..60 {
-        // Random, or it would shrink to nothing.
+        // Use random messages, so that compression does not shrink them.
         let texts: Vec<String> =
             (0..256).map(|_| (0..64).map(|_| format!("{:032x}", entropy.u128())).collect()).collect();
         let events: Vec<(i64, &str)> = texts

@@ -1,4 +1,5 @@
-//! The only writer of a disk: whatever waits is written and flushed together, then answered.
+//! The single writer of a disk of the log archive. It writes and syncs all pending changes as one batch, and then
+//! acknowledges them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,81 +20,80 @@ use super::key;
 use super::sweep::Expiry;
 use crate::limits::ARCHIVE_WRITES;
 
-/// Why nothing was kept.
+/// The reason why a write to the log archive failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WriteError {
-    /// This controller is stopping.
     #[error("this controller is stopping")]
     Stopping,
-    /// The disk does not take it.
+    /// The underlying database failed.
     #[error("write to the log archive")]
     Disk(#[source] Arc<fjall::Error>),
-    /// Consensus needs what is left of the disk.
+    /// The remaining disk space is reserved for Raft.
     #[error(
         "a controller's disk is full: {} MiB are free, of which {} MiB are reserved for the cluster state; \
          free some space or lower --log-archive-mib",
         free >> 20, reserve >> 20
     )]
     Full {
-        /// Bytes that are free.
+        /// The free disk space, in bytes.
         free: u64,
-        /// Bytes that stay free.
+        /// The disk space that must stay free, in bytes.
         reserve: u64,
     },
-    /// Its majority would be one of controllers that are no more all there are.
+    /// The membership has changed, so a majority of the old members is not a quorum any more.
     #[error(
         "the cluster membership has changed: the write is for membership {membership}, and the minimum is \
          {least}"
     )]
     Outdated {
-        /// Whose majority was to have it.
+        /// The number of the membership that the write was sent for.
         membership: u64,
-        /// What is taken.
+        /// The lowest membership number that this disk accepts.
         least: u64,
     },
 }
 
-/// Something to write.
+/// A change for the writer to apply to the disk.
 pub(super) enum Change {
     Store(pb::StoreLogsRequest),
-    /// Keeps what another disk has.
+    /// Stores a page copied from another controller.
     Copy(Page),
-    /// From now on nothing is taken that is for an older membership.
+    /// Raises the lowest accepted membership number. Later writes for an older membership are rejected.
     LeastMembership(u64),
-    /// What this disk may lack. What was copied until then belongs to it.
+    /// Sets the disk's completeness mark. Also clears the copy progress, unless the mark shows a copy under way.
     Mark(pb::LogArchiveMark),
-    /// Forgets what is too old.
+    /// Removes expired events and streams.
     Expire(Expiry),
-    /// Takes away a part of what streams left that are gone.
+    /// Removes a batch of the events that deleted streams left behind.
     Collect,
 }
 
-/// A change, and who waits for it.
+/// A queued change, and the channel that reports its result to the caller.
 pub(super) struct Order {
     pub(super) change: Change,
     pub(super) done: oneshot::Sender<Result<(), WriteError>>,
 }
 
-/// Writes to a disk.
+/// The task that applies all queued changes to a disk.
 pub struct Writer {
     files: Arc<Files>,
     queue: mpsc::Receiver<Order>,
-    /// When it was last told that something is wrong.
+    /// When a write error was last logged.
     told: Option<Instant>,
 }
 
-/// A disk that does not take writes is told of as often.
+/// The minimum interval between log messages about failed writes.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// Events that are taken away at a time.
+/// The maximum number of events that one batch removes.
 const COLLECTED: usize = 20_000;
-/// Of the time that stands before each message.
+/// The length of the ingestion time that precedes each stored message.
 const INGESTION_BYTES: u64 = 8;
 
-/// What was taken away of a stream.
+/// The result of removing events from a stream.
 struct Removed {
     bytes: u64,
-    /// Nothing is left of what was to go.
+    /// Whether all events in the range were removed. `false` if the batch limit was reached first.
     is_all: bool,
 }
 
@@ -112,7 +112,7 @@ impl Writer {
         Self { files, queue, told: None }
     }
 
-    /// Writes until the shutdown.
+    /// Applies queued changes in batches until shutdown.
     pub async fn run(
         mut self,
         token: CancellationToken,
@@ -124,7 +124,7 @@ impl Writer {
                 biased;
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => return Ok(()),
-                // Cancel-safe: orders that are not taken stay in the channel.
+                // Cancel-safe: changes that were not received stay in the channel.
                 count = self.queue.recv_many(&mut orders, ARCHIVE_WRITES) => if count == 0 { return Ok(()) },
             }
             let (changes, waiting) = self.taken(&mut orders);
@@ -136,7 +136,7 @@ impl Writer {
                 self.tell(error);
             }
             for done in waiting {
-                // Whoever asked may be gone.
+                // The caller may have stopped waiting.
                 let _ = done.send(answer.clone());
             }
         }
@@ -155,7 +155,8 @@ impl Writer {
         }
     }
 
-    /// What is to be written, and who waits for it. What came for an older membership than it may is answered at once.
+    /// Drains `orders` into the changes to write and their result channels. Rejects writes for an outdated membership
+    /// immediately.
     fn taken(&self, orders: &mut Vec<Order>) -> (Vec<Change>, Vec<oneshot::Sender<Result<(), WriteError>>>) {
         let mut least = self.files.known.read().least_membership;
         let (mut changes, mut waiting) = (Vec::new(), Vec::new());
@@ -163,7 +164,7 @@ impl Writer {
             match &change {
                 Change::LeastMembership(membership) => least = least.max(*membership),
                 Change::Store(pb::StoreLogsRequest { membership, .. }) if *membership < least => {
-                    // Whoever asked may be gone.
+                    // The caller may have stopped waiting.
                     let _ = done.send(Err(WriteError::Outdated { membership: *membership, least }));
                     continue;
                 }
@@ -176,7 +177,8 @@ impl Writer {
     }
 }
 
-/// Writes what consensus leaves room for. After a failure the files are opened anew with the next write.
+/// Writes a batch of changes, unless it adds events and the remaining space is reserved for Raft. After a disk error,
+/// closes the database so that the next write reopens it.
 fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), WriteError> {
     let result = files.open().map_err(WriteError::from).and_then(|inner| {
         let adds = |change: &Change| matches!(change, Change::Store(_) | Change::Copy(_));
@@ -193,7 +195,8 @@ fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), W
     result
 }
 
-/// Lets the oldest events go where there are too many, or too little of the disk is left.
+/// Drops the oldest slices if the archive is too large or the disk too full. Returns an error if the free space is
+/// still below the reserve.
 fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     let failed = |error: std::io::Error| WriteError::from(fjall::Error::from(error));
     let space = files.space().map_err(failed)?;
@@ -210,15 +213,15 @@ fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     if space.free < reserve { Err(WriteError::Full { free: space.free, reserve }) } else { Ok(()) }
 }
 
-/// What is written together.
+/// A set of changes that are committed to the disk atomically.
 struct Batch<'a> {
     inner: &'a Inner,
     entropy: &'a Entropy,
     writes: OwnedWriteBatch,
     slice: (u64, Keyspace),
-    /// Streams that change, as they will be.
+    /// The updated records of the streams that this batch changes.
     streams: BTreeMap<Vec<u8>, pb::LogStreamRecord>,
-    /// What is known when that is done.
+    /// The disk's metadata as it will be after this batch commits.
     known: Known,
 }
 
@@ -252,7 +255,8 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// What is known of a stream, as it will be.
+    /// Takes a stream's pending record out of this batch, or else loads it from disk. Returns a default record for an
+    /// unknown stream.
     fn record(&mut self, key: &[u8], group: u64, name: &str) -> Result<pb::LogStreamRecord, fjall::Error> {
         match self.streams.remove(key) {
             Some(record) => Ok(record),
@@ -263,7 +267,7 @@ impl<'a> Batch<'a> {
     fn begin(&self, record: &mut pb::LogStreamRecord, name: String, created_at_ms: i64) {
         record.name = name;
         record.created_at_ms = created_at_ms;
-        // Drawn, because what a lost disk numbered must not be met again.
+        // Choose the stream number at random, so that numbers assigned by a lost disk are never reused.
         record.local_number = self.entropy.u64().max(1);
     }
 
@@ -286,7 +290,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Adds what another disk has and this one has not.
+    /// Merges a page copied from another controller, adding the streams and events that this disk lacks.
     fn copy(&mut self, page: Page) -> Result<(), fjall::Error> {
         for copied in page.streams {
             let Some(theirs) = copied.record else { continue };
@@ -338,7 +342,7 @@ impl<'a> Batch<'a> {
     fn mark(&mut self, mark: pb::LogArchiveMark) {
         self.writes.insert(&self.inner.facts, MARK, mark.encode_to_vec());
         self.known.mark = mark;
-        // A copy that is not under way has nothing to go on with.
+        // No copy is under way, so there is nothing to resume: discard the stored copy progress.
         if mark.voters_since == 0 {
             for (id, _) in std::mem::take(&mut self.known.copied) {
                 self.writes.remove(&self.inner.facts, format!("{COPIED}{id}"));
@@ -364,14 +368,15 @@ impl<'a> Batch<'a> {
         self.writes.insert(&self.slice.1, key::event(record.local_number, at), value);
     }
 
-    /// What the stream has is to go, bit by bit.
+    /// Queues a stream's events for incremental garbage collection.
     fn discard(&mut self, record: &pb::LogStreamRecord) {
         if record.local_number != 0 {
             self.writes.insert(&self.inner.garbage, record.local_number.to_be_bytes(), []);
         }
     }
 
-    /// Takes away what is too old, and measures what is left on the way: every stream is looked at.
+    /// Removes expired events and streams. This scans every stream, so it also measures the remaining size of each log
+    /// group.
     fn expire(&mut self, expiry: &Expiry) -> Result<(), fjall::Error> {
         let mut sizes = BTreeMap::<u64, u64>::new();
         let oldest = self.inner.slices.oldest();
@@ -417,7 +422,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Takes events of a stream away that are before a position, as many as can go at once.
+    /// Removes a stream's events before the position `until`, up to the limit for one batch.
     fn remove(&mut self, stream: u64, until: Position) -> Result<Removed, fjall::Error> {
         let mut removed = Removed { bytes: 0, is_all: true };
         let range = || key::event(stream, Position::at(i64::MIN))..key::event(stream, until);
@@ -435,7 +440,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// What is here of a stream, as near as can be told: with each slice that is gone went its part.
+/// Estimates the bytes of a stream that remain on disk, assuming that each dropped slice held an equal share.
 fn held(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
     let slices = record.last_slice.saturating_sub(record.first_slice) + 1;
     let left = (record.last_slice + 1).saturating_sub(oldest.max(record.first_slice));

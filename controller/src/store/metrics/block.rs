@@ -1,7 +1,7 @@
-//! Two hours of all metrics in a file that never changes.
+//! A block: an immutable file with two hours of data for all metrics.
 //!
 //! ```text
-//! "berthmet" 1 │ number of metrics │ for each, by hash: hash, place, length, checksum │ for each: key, chunk
+//! "berthmet" 1 │ number of metrics │ for each, by hash: hash, offset, length, checksum │ for each: key, chunk
 //! ```
 
 use std::fs::File;
@@ -14,12 +14,12 @@ use super::key::Key;
 
 const MAGIC: [u8; 9] = *b"berthmet\x01";
 const HEAD: u64 = 13;
-/// A hash of 16 bytes and three numbers of four.
+/// The size of an index entry: a 16-byte hash and three 4-byte numbers.
 const ENTRY: usize = 28;
-/// No metric takes more.
+/// The maximum size in bytes of one metric's key and chunk.
 const LONGEST: u32 = 1 << 20;
 
-/// Such a file, open.
+/// An open block file.
 pub(super) struct Block {
     file: File,
     count: u32,
@@ -33,7 +33,7 @@ struct Entry {
     checksum: u32,
 }
 
-/// Writes a block. It is there whole or not at all.
+/// Writes a block file atomically.
 pub(super) fn write(path: &Path, metrics: &[(Key, Minutes)]) -> io::Result<()> {
     let mut parts = Vec::with_capacity(metrics.len());
     for (key, minutes) in metrics {
@@ -82,7 +82,7 @@ impl Block {
         Ok(Self { file, count })
     }
 
-    /// The minutes of a metric, if it has any here.
+    /// Returns a metric's data points in this block, or an empty list if it has none.
     pub(super) fn read(&self, key: &Key) -> io::Result<Minutes> {
         let hash = key.hash();
         let (mut from, mut until) = (0, self.count);
@@ -104,7 +104,7 @@ impl Block {
         Ok(Minutes::new())
     }
 
-    /// All that is in it.
+    /// Iterates over all metrics in this block and their data points.
     pub(super) fn all(&self) -> impl Iterator<Item = io::Result<(Key, Minutes)>> {
         (0..self.count).map(|number| self.part(self.entry(number)?))
     }

@@ -1,6 +1,8 @@
-//! Two hours of a metric as bytes: which minutes there are, then their counts, sums, lowest and highest values.
+//! A chunk: the binary encoding of two hours of one metric. A bitmap of the minutes with data is followed by their
+//! counts, sums, minimums and maximums.
 //!
-//! Figures are kept to five digits, which nobody sees and which makes them several times smaller.
+//! Values are rounded to five significant digits, which users do not notice and which makes chunks several times
+//! smaller.
 
 use std::io::{self, Read as _, Write as _};
 
@@ -9,17 +11,17 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
-/// Minutes of a block.
+/// The number of minutes that a block covers.
 pub(super) const MINUTES: u32 = 120;
 const MAP_BYTES: usize = 15;
-/// Figures of a minute.
+/// The number of values stored per minute: count, sum, minimum and maximum.
 const FIGURES: usize = 4;
 const LONGEST: u64 = 4_096;
 
-/// The minutes of a block, by their place in it.
+/// A metric's data points in one block, each with its minute relative to the start of the block.
 pub(super) type Minutes = Vec<(u32, Stats)>;
 
-/// As bytes; minutes are in their order.
+/// Encodes data points as a compressed chunk. `minutes` must be sorted by minute.
 pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
     let mut map = [0_u8; MAP_BYTES];
     for (minute, _) in minutes {
@@ -32,7 +34,7 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
     for figure in figures {
         let values: Vec<[u8; 4]> =
             minutes.iter().map(|(_, stats)| single(figure(stats)).to_le_bytes()).collect();
-        // Bytes of the same weight are alike.
+        // Group the values' bytes by significance: such bytes are similar, so they compress better.
         for byte in 0..4 {
             encoder.write_all(&values.iter().map(|value| value[byte]).collect::<Vec<u8>>())?;
         }
@@ -40,7 +42,8 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
     encoder.finish()
 }
 
-/// What [`encode`] was given, but for digits; an error where it is something else.
+/// Decodes a chunk written by [`encode`], with values rounded to five significant digits. Returns an error if the bytes
+/// are not a valid chunk.
 pub(super) fn decode(bytes: &[u8]) -> io::Result<Minutes> {
     let mut plain = Vec::new();
     DeflateDecoder::new(bytes).take(LONGEST).read_to_end(&mut plain)?;
@@ -62,13 +65,13 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<Minutes> {
     Ok(minutes.into_iter().enumerate().map(|(at, minute)| (minute, stats(at))).collect())
 }
 
-/// What does not fit is as high as it can be.
+/// Rounds a value and converts it to `f32`, clamping values that are out of range.
 #[expect(clippy::cast_possible_truncation, reason = "it is clamped")]
 fn single(value: f64) -> f32 {
     rounded(value).clamp(f64::from(f32::MIN), f64::from(f32::MAX)) as f32
 }
 
-/// With five digits that count.
+/// Rounds a value to five significant digits.
 fn rounded(value: f64) -> f64 {
     if value == 0.0 || !value.is_finite() { value } else { format!("{value:.4e}").parse().unwrap_or(value) }
 }

@@ -1,4 +1,4 @@
-//! What a controller missed while it was away, asked of the others.
+//! Copies the metrics that a controller missed while it was down or unreachable from the other controllers.
 
 use std::time::Duration;
 
@@ -14,13 +14,15 @@ use super::{KEPT, MetricStore, Mode, minute};
 use crate::limits::COPIED_METRICS;
 use crate::raft::Consensus;
 
-/// How often it is asked for the newest block: who was cut off for a moment lacks some of it.
+/// The interval at which the newest block is fetched again, because a controller that was briefly unreachable lacks
+/// part of it.
 const PERIOD: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How soon it is tried again when nobody answers.
+/// The delay before a retry when no other controller responds.
 const RETRY: Duration = Duration::from_secs(15);
 
-/// Asks for all that others have and this controller lacks, and then again and again for the newest.
+/// Copies all metrics that this controller lacks from the other controllers, and then periodically fetches the newest
+/// block.
 pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
     let block = || minute(Timestamp::from_unix_ms(clock.unix_ms())) / MINUTES;
     let oldest = block().saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX) / MINUTES);
@@ -50,14 +52,15 @@ pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
 // === impl MetricStore ===
 
 impl MetricStore {
-    /// The first block that may not be whole: one that was damaged, or the last. None where nothing is known.
+    /// Returns the number of the first block that may be incomplete: the oldest corrupt block, or else the latest
+    /// block. Returns `None` if the store is empty.
     pub(super) fn lacks_from(&self) -> Option<u32> {
         let head = self.0.head.lock();
         let last = head.known.values().max().map(|last| last / MINUTES);
         head.damaged.into_iter().chain(last).min()
     }
 
-    /// Takes a block from another controller; nothing when it does not answer.
+    /// Copies a block from the controller at `address`. Returns `None` if a request fails or times out.
     async fn copy(&self, consensus: &Consensus, address: &str, block: u32) -> Option<()> {
         let mut request = peer::CopyMetricsRequest { block, after: Vec::new() };
         loop {
@@ -77,7 +80,8 @@ impl MetricStore {
         }
     }
 
-    /// Adds minutes that are not known, or of which less is.
+    /// Merges copied data points into the store: those for minutes that are missing here, or that have fewer samples
+    /// here.
     pub(super) fn complete(&self, key: &Key, block: u32, minutes: Minutes) {
         let first = block * MINUTES;
         let known = self.minutes(key, first, first + MINUTES);
@@ -93,7 +97,7 @@ impl MetricStore {
         }
     }
 
-    /// A part of a block, for another controller.
+    /// Returns one page of a block's metrics, for a controller that is copying them.
     pub(crate) fn page(&self, request: &peer::CopyMetricsRequest) -> peer::CopyMetricsResponse {
         let first = request.block * MINUTES;
         let mut keys: Vec<(Vec<u8>, Key)> = {

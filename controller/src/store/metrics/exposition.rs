@@ -1,4 +1,5 @@
-//! What `/metrics` says of the metrics that are kept: the last whole minute of each, for a Prometheus to take along.
+//! Exposes the stored CloudWatch metrics on `/metrics` for Prometheus to scrape, with the last complete minute of each
+//! metric.
 
 use std::fmt::Write as _;
 
@@ -15,13 +16,13 @@ use super::key::Key;
 use super::{MetricStore, minute};
 use crate::prometheus::NAMESPACE;
 
-/// What all of them are called.
+/// The name of the Prometheus metric family that holds all CloudWatch metrics.
 pub(super) const FAMILY: &str = "berth_metric";
-/// A metric of which nothing came for so many minutes is not there any more.
+/// A metric with no data point for this many minutes is left out of `/metrics`.
 const FRESH: u32 = 3;
 pub(super) const STATISTICS: [Statistic; 5] =
     [Statistic::Average, Statistic::Sum, Statistic::Minimum, Statistic::Maximum, Statistic::SampleCount];
-/// Labels that are not dimensions.
+/// The names of the fixed labels, which do not come from a metric's dimensions.
 const OWN: [&str; 5] = ["region", "namespace", "metric", "unit", "statistic"];
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ struct Exposed {
     clock: Clock,
 }
 
-/// Registers all metrics that are kept, as one family.
+/// Registers a collector that exposes all stored metrics as one Prometheus metric family.
 pub fn register(registry: &mut Registry, store: MetricStore, clock: Clock) {
     registry.register_collector(Box::new(Exposed { store, clock }));
 }
@@ -60,8 +61,8 @@ impl Collector for Exposed {
 }
 
 impl MetricStore {
-    /// The newest minute of each metric from one until before another, of those that are in memory.
-    /// What came from a Prometheus is left out: sending it back would be a loop.
+    /// Returns the newest in-memory data point of each metric within the minutes `from..until`. Skips metrics received
+    /// from Prometheus, because sending them back would create a loop.
     pub(super) fn latest(&self, from: u32, until: u32) -> Vec<(Key, Stats)> {
         let head = self.0.head.lock();
         let known =
@@ -74,7 +75,7 @@ impl MetricStore {
     }
 }
 
-/// By which a metric is told apart, but for its statistic.
+/// Returns the Prometheus labels that identify a metric, except for the `statistic` label.
 pub(super) fn labels(key: &Key) -> Vec<(String, String)> {
     let metric = &key.metric;
     let own = [&key.region, &metric.namespace, &metric.name, &key.unit];
@@ -82,8 +83,8 @@ pub(super) fn labels(key: &Key) -> Vec<(String, String)> {
     own.chain(metric.dimensions.iter().map(|(name, value)| (label(name), value.clone()))).collect()
 }
 
-/// A dimension as a label. What Prometheus does not take is written as it writes it itself, so that no two become one.
-/// Source: Prometheus documentation, "Escaping schemes", `values`.
+/// Converts a dimension name to a Prometheus label name. Invalid or reserved names are escaped the way Prometheus does
+/// it, so that two dimensions never collide. Source: Prometheus documentation, "Escaping schemes", `values`.
 fn label(dimension: &str) -> String {
     let is_taken = |at: usize, letter: char| {
         letter.is_ascii_alphabetic() || letter == '_' || (at > 0 && letter.is_ascii_digit())

@@ -14,10 +14,11 @@ use crate::limits::WEBHOOK_TIMEOUT;
 use crate::prometheus::{Label, NAME, Sample, Series, WriteRequest};
 use crate::web;
 
-/// Series of one message.
+/// The maximum number of series in one remote write request.
 const AT_ONCE: usize = 2_000;
 
-/// An error is worth a retry, and comes with the time before which the server wants none.
+/// Sends one minute of all metrics to the remote write endpoint `url`. An error is retryable, and includes the minimum
+/// delay that the server requested.
 pub(crate) async fn send(
     store: &MetricStore,
     web: &web::Client,
@@ -38,7 +39,7 @@ pub(crate) async fn send(
             ));
         }
         if !status.is_success() {
-            // A retry would be rejected too.
+            // Do not retry: the server would reject the same request again.
             tracing::warn!(
                 %status,
                 said = said.trim(),
@@ -50,7 +51,7 @@ pub(crate) async fn send(
     Ok(())
 }
 
-/// The samples of a minute, with the time at which it began.
+/// Returns one series per metric and statistic for `minute`, timestamped with the start of that minute.
 fn series(store: &MetricStore, minute: u32) -> Vec<Series> {
     let at_ms = time(minute).unix_ms();
     let mut all = Vec::new();
@@ -68,7 +69,8 @@ fn series(store: &MetricStore, minute: u32) -> Vec<Series> {
     all
 }
 
-/// Who is named in the URL is told by a header, and in no error.
+/// Builds a remote write request. Credentials in `url` move to the `Authorization` header, so that they appear in no
+/// error message.
 fn request(url: &str, message: &WriteRequest) -> Result<Request<bytes::Bytes>, String> {
     let uri: Uri = url.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().map(ToString::to_string).unwrap_or_default();

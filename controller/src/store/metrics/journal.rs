@@ -1,4 +1,5 @@
-//! What came since the last block, in the order in which it came: read again after a restart.
+//! The metric journal: the data points received since the last block was written, in arrival order. It is replayed
+//! after a restart.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -8,22 +9,22 @@ use berth_model::cloudwatch::metric::Stats;
 
 use super::key::Key;
 
-/// A record has its length and its checksum before it.
+/// The size of a record's header, which holds its length and checksum.
 const HEAD: usize = 8;
-/// No record is longer.
+/// The maximum length of a journal record, in bytes.
 const LONGEST: u32 = 1 << 17;
 
-/// The file, open at its end.
+/// The journal file, opened for appending.
 pub(super) struct Journal(File);
 
-/// A minute of a metric.
+/// A journal record: a metric's key, a minute, and the statistics of that minute.
 pub(super) type Record = (Key, u32, Stats);
 
 // === impl Journal ===
 
 impl Journal {
-    /// Opens a journal, and gives all that is whole in it, one record after the other: together they are far more than what is known in the end.
-    /// A record that was not written to its end was never there.
+    /// Opens a journal and passes each intact record to `take`. Records are streamed, because together they are far
+    /// larger than the resulting state. A partly written record at the end is truncated.
     pub(super) fn open(path: &Path, take: impl FnMut(Record)) -> io::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(path)?;
         let whole = read(io::BufReader::new(&file), take)?;
@@ -33,7 +34,7 @@ impl Journal {
         Ok(Self(file))
     }
 
-    /// A journal with these records and no others.
+    /// Atomically replaces the journal with one that contains only `records`.
     pub(super) fn replace(path: &Path, records: &[Record]) -> io::Result<Self> {
         let draft = path.with_extension("tmp");
         let mut file = File::create(&draft)?;
@@ -43,7 +44,7 @@ impl Journal {
         Ok(Self(File::options().append(true).open(path)?))
     }
 
-    /// Adds records.
+    /// Appends records and syncs the file.
     pub(super) fn append(&mut self, records: &[Record]) -> io::Result<()> {
         self.0.write_all(&records.iter().flat_map(encode).collect::<Vec<u8>>())?;
         self.0.sync_data()
@@ -60,7 +61,8 @@ fn encode((key, minute, stats): &Record) -> Vec<u8> {
     [&length.to_le_bytes()[..], &crc32fast::hash(&record).to_le_bytes(), &record].concat()
 }
 
-/// Reads records as long as they are whole, and says how many bytes those have.
+/// Passes records to `take` up to the first incomplete or corrupt one. Returns the total size in bytes of the intact
+/// records.
 pub(super) fn read(mut from: impl io::Read, mut take: impl FnMut(Record)) -> io::Result<u64> {
     let (mut whole, mut bytes) = (0, Vec::new());
     loop {
@@ -78,7 +80,7 @@ pub(super) fn read(mut from: impl io::Read, mut take: impl FnMut(Record)) -> io:
     Ok(whole)
 }
 
-/// A record with its length and its checksum.
+/// Decodes a record with its header. Returns `None` if the length, checksum or content is invalid.
 fn decode(bytes: &[u8]) -> Option<Record> {
     let (head, record) = bytes.split_at_checked(HEAD)?;
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);

@@ -1,10 +1,10 @@
-//! By what metrics are told apart: their region, what they are, and their unit.
+//! The storage key of a metric: its region, namespace, name, dimensions and unit.
 
 use berth_model::cloudwatch::metric::Metric;
 use berth_model::cloudwatch::validate::samples::is_built_in;
 use berth_model::core::arn::fnv128;
 
-/// See the module.
+/// The identity of a stored metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) region: String,
@@ -12,13 +12,13 @@ pub(super) struct Key {
     pub(super) unit: String,
 }
 
-/// What stands between two texts. No name has it.
+/// The separator between the strings of an encoded key. Names never contain it.
 const END: char = '\u{0}';
 
-/// What stands in the place of a unit for how many samples were in a bucket. No unit begins so.
+/// The prefix of the pseudo-unit under which a histogram bucket's sample count is stored. No real unit starts with it.
 const BUCKET: char = '~';
 
-/// By which the samples of a bucket are kept.
+/// Returns the pseudo-unit under which the sample count of a histogram bucket is stored.
 pub(crate) fn bucket_unit(bucket: usize) -> String {
     format!("{BUCKET}{bucket}")
 }
@@ -26,22 +26,22 @@ pub(crate) fn bucket_unit(bucket: usize) -> String {
 // === impl Key ===
 
 impl Key {
-    /// The bucket of which it has how many samples were in it; none where it is a metric that people know.
+    /// Returns the histogram bucket whose sample count this key stores, or `None` for an ordinary metric.
     pub(super) fn bucket(&self) -> Option<usize> {
         self.unit.strip_prefix(BUCKET)?.parse().ok()
     }
 
-    /// Whether it is one of a single task, which ends.
+    /// Returns whether the metric belongs to a single task, and so stops when the task does.
     pub(super) fn is_of_task(&self) -> bool {
         self.metric.dimensions.contains_key(TASK)
     }
 
-    /// Whether Berth itself publishes it.
+    /// Returns whether Berth itself publishes the metric.
     pub(super) fn is_built_in(&self) -> bool {
         is_built_in(&self.metric.namespace)
     }
 
-    /// As bytes.
+    /// Encodes the key as NUL-separated strings.
     pub(super) fn encode(&self) -> Vec<u8> {
         let own = [&self.region, &self.unit, &self.metric.namespace, &self.metric.name];
         let dimensions = self.metric.dimensions.iter().flat_map(|(name, value)| [name, value]);
@@ -49,7 +49,7 @@ impl Key {
         texts.join(&END.to_string()).into_bytes()
     }
 
-    /// What [`Self::encode`] wrote.
+    /// Decodes a key written by [`Self::encode`]. Returns `None` if the bytes are malformed.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut texts = std::str::from_utf8(bytes).ok()?.split(END).map(str::to_owned);
         let (region, unit, namespace, name) = (texts.next()?, texts.next()?, texts.next()?, texts.next()?);
@@ -60,11 +60,11 @@ impl Key {
         Some(Self { region, metric: Metric { namespace, name, dimensions }, unit })
     }
 
-    /// Two may have the same, though that is not to be expected.
+    /// Returns a 128-bit hash of the key. Collisions are possible, but unlikely.
     pub(super) fn hash(&self) -> u128 {
         fnv128(&self.encode())
     }
 }
 
-/// The dimension of single tasks.
+/// The name of the dimension that marks per-task metrics.
 pub(crate) const TASK: &str = "TaskId";

@@ -1,4 +1,5 @@
-//! What is done with metrics once a while: written down, put into blocks, forgotten.
+//! Periodic maintenance of the metric store: writes the journal, moves older data points into block files, and deletes
+//! expired data.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,16 +17,18 @@ use super::key::Key;
 use super::{Head, KEPT, MetricStore, Mode, minute};
 use crate::budget::Space;
 
-/// How often new minutes are written to the disk. As much is lost with a controller, and the others have it.
+/// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
+/// controllers still have it.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A minute may come so late, and its block is made after that.
+/// How many minutes late a data point may arrive. A block is written only after this delay.
 const LATE: u32 = 60;
-/// How often a disk that takes nothing is told of.
+/// The minimum interval between log messages about failed disk writes.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
 const JOURNAL: &str = "journal";
 
-/// Reads what is in a folder.
+/// Loads the blocks and the journal of a directory into `head`, and returns the open journal. Corrupt blocks are moved
+/// aside.
 pub(super) fn load(folder: &Path, head: &mut Head) -> io::Result<Journal> {
     std::fs::create_dir_all(folder)?;
     for (number, path) in blocks(folder)? {
@@ -50,14 +53,14 @@ pub(super) fn load(folder: &Path, head: &mut Head) -> io::Result<Journal> {
     })
 }
 
-/// The blocks of a folder, the oldest first.
+/// Returns the block files in a directory, keyed by block number, oldest first.
 pub(super) fn blocks(folder: &Path) -> io::Result<BTreeMap<u32, PathBuf>> {
     let files = std::fs::read_dir(folder)?.flatten().map(|file| file.path());
     let numbered = files.filter_map(|path| Some((path.file_name()?.to_str()?.parse().ok()?, path)));
     Ok(numbered.collect())
 }
 
-/// Goes on until it is dropped.
+/// Runs the metric store's periodic maintenance until the future is dropped.
 pub async fn keep(store: MetricStore, clock: Clock) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -76,20 +79,21 @@ pub async fn keep(store: MetricStore, clock: Clock) {
     }
 }
 
-/// Minutes of metrics, by the block that they are in.
+/// The data points to be written to block files, keyed by block number, metric and minute.
 type Closing = BTreeMap<u32, BTreeMap<Key, BTreeMap<u32, Stats>>>;
 
 // === impl MetricStore ===
 
 impl MetricStore {
-    /// One round, at this minute: what is new is written to the disk, and what is old is put into blocks or forgotten.
+    /// Runs one maintenance round at the minute `now`: journals new data points, moves older ones into blocks, and
+    /// deletes expired data.
     pub fn tidy(&self, now: u32) -> io::Result<()> {
         let oldest = now.saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX));
         let Some(folder) = &self.0.folder else {
             self.0.head.lock().forget(oldest);
             return Ok(());
         };
-        // Metrics give way first.
+        // When the disk is full, metrics are given up first: delete the oldest block.
         if Space::of(folder)?.is_used_up() {
             if let Some((_, path)) = blocks(folder)?.pop_first() {
                 std::fs::remove_file(path)?;
@@ -123,7 +127,7 @@ impl MetricStore {
     }
 }
 
-/// Puts minutes into files, with what was there already.
+/// Writes data points to their block files, merged with the files' existing contents.
 fn close(folder: &Path, closing: Closing) -> io::Result<()> {
     for (number, mut metrics) in closing {
         let path = folder.join(number.to_string());
@@ -145,7 +149,7 @@ fn close(folder: &Path, closing: Closing) -> io::Result<()> {
 // === impl Head ===
 
 impl Head {
-    /// What is in blocks before this one.
+    /// Returns the in-memory data points that belong to blocks before the block `open`.
     fn closing(&self, open: u32) -> Closing {
         let mut closing = Closing::new();
         for (key, minutes) in &self.recent {
@@ -157,7 +161,8 @@ impl Head {
         closing
     }
 
-    /// Forgets what is in blocks before this one, and gives what is left.
+    /// Drops the in-memory data points that belong to blocks before the block `open`, and returns the remaining ones as
+    /// journal records.
     fn after(&mut self, open: u32) -> Vec<Record> {
         self.recent.values_mut().for_each(|minutes| *minutes = minutes.split_off(&(open * MINUTES)));
         self.recent.retain(|_, minutes| !minutes.is_empty());
@@ -167,7 +172,7 @@ impl Head {
         left.collect()
     }
 
-    /// Without a disk: memory is all there is.
+    /// Drops the data older than the minute `oldest`, for a store that has no directory and lives only in memory.
     fn forget(&mut self, oldest: u32) {
         self.unwritten.clear();
         self.expire(oldest);

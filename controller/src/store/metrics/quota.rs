@@ -1,11 +1,11 @@
-//! How many metrics are stored, by who publishes them. Custom metrics never take the room of built-in ones.
+//! Quotas on the number of stored metrics, by publisher. Custom metrics never use the quota of built-in metrics.
 
 use std::collections::BTreeMap;
 
 use super::key::Key;
 use crate::limits::{CUSTOM_METRICS, METRIC_KEY_BYTES, METRICS, METRICS_PER_NAMESPACE};
 
-/// The use of each quota.
+/// The current usage of each metric quota.
 #[derive(Default)]
 pub(super) struct Quotas {
     built_in: usize,
@@ -31,7 +31,8 @@ impl Quotas {
         }
     }
 
-    /// By how much a new metric would exceed its quota; 0 if it fits. Those of single tasks get only half of it.
+    /// Returns by how much a new metric would exceed its quota, or 0 if it fits. Per-task metrics may fill only half of
+    /// the built-in or namespace quota.
     pub(super) fn excess(&self, key: &Key) -> usize {
         let over = |used: usize, limit: usize| (used + weight(key)).saturating_sub(limit);
         let share = if key.is_of_task() { 2 } else { 1 };

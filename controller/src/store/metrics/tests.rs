@@ -1,4 +1,4 @@
-//! What was measured is there again after a restart, and at controllers that were away.
+//! Tests that metrics survive a restart, and are copied to controllers that were down.
 
 use berth_proto::peer::v1::{CopyMetricsRequest, MetricPoint, StoreMetricsRequest};
 
@@ -37,7 +37,7 @@ fn minutes_are_there_after_a_restart_whether_they_are_in_a_block_or_not() {
     let store = MetricStore::open(Some(folder.path()));
     add(&store, vec![point("orders", NOW - 600, 1.0), point("orders", NOW, 2.0)]);
     store.tidy(NOW).unwrap();
-    // Late, and of a minute that is in a block.
+    // The first data point arrives late, for a block that has already been written.
     add(&store, vec![point("orders", NOW - 599, 4.0), point("orders", NOW, 3.0)]);
     store.tidy(NOW).unwrap();
     let expected = [(NOW - 600, 1.0), (NOW - 599, 4.0), (NOW, 5.0)];
@@ -149,7 +149,7 @@ fn any_bytes_are_read_or_refused() {
 
 #[test]
 fn custom_metrics_leave_room_for_built_in_ones_and_for_other_namespaces() {
-    // Each of these counts as 100 metrics.
+    // The names are so long that each metric counts as 100 towards its quota.
     let dropped = |store: &MetricStore, namespace: &str, numbers: std::ops::Range<u32>| {
         let large = |number| point(&format!("{number}{}", "x".repeat(99 * 1_024)), NOW, 1.0);
         let points = numbers.map(|number| MetricPoint { namespace: namespace.to_owned(), ..large(number) });

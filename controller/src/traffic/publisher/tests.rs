@@ -1,4 +1,4 @@
-//! When routing tables are sent, and how long they are retained.
+//! Tests of when routing tables are sent, and how long they are retained.
 
 use std::convert::Infallible;
 

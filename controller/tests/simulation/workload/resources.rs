@@ -8,7 +8,7 @@ use crate::api::Api;
 use crate::outside::{FAULTY, HEALTHY, Outside};
 use crate::world::until;
 
-/// The second resource depends on the first.
+/// A CloudFormation template with two resources, of which the second depends on the first.
 pub(crate) const TEMPLATE: &str = r#"{"Resources": {
     "Topic": {"Type": "AWS::SNS::Topic"},
     "Parameter": {"Type": "AWS::SSM::Parameter", "Properties": {"Type": "String", "Value": {"Ref": "Topic"}}}
@@ -60,7 +60,7 @@ pub(crate) async fn balanced_service(api: &Api) -> Value {
     group
 }
 
-/// Creates a topic with a confirmed subscription of each outside server, and returns its ARN.
+/// Creates an SNS topic with a confirmed subscription for each outside server, and returns its ARN.
 pub(crate) async fn topic(api: &Api, outside: &Outside) -> Value {
     let topic = api.must("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
     for url in [FAULTY, HEALTHY].map(|server| format!("{server}/sns")) {
@@ -86,7 +86,7 @@ pub(crate) async fn role(api: &Api, service: &str) -> Value {
     role["role"]["arn"].take()
 }
 
-/// A policy that allows these actions on every resource.
+/// Returns an IAM policy that allows `actions` on every resource.
 pub(crate) fn allow(actions: &[&str]) -> String {
     policy(&json!({"Effect": "Allow", "Action": actions, "Resource": "*"}))
 }

@@ -1,4 +1,4 @@
-//! A session with a client that a test speaks for.
+//! Tests of a session against a scripted client.
 
 use futures::Stream;
 use futures::future::FutureExt as _;
@@ -7,7 +7,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::*;
 use crate::api::auth::grant::Sessions;
 
-/// What the plugin answers when it can be what it is asked to be.
+/// The plugin's handshake response when it supports the requested session type.
 const READY: &str =
     r#"{"ClientVersion":"1.2.0.0","ProcessedClientActions":[{"ActionType":"SessionType","ActionStatus":1}]}"#;
 
@@ -21,7 +21,7 @@ fn session(inputs: mpsc::Sender<ConduitRequest>) -> Session {
     }
 }
 
-/// The next message, and what its payload is.
+/// Receives the next binary message, and returns its type and its payload type.
 async fn hear(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
     loop {
         match frames.next().await.expect("the session goes on") {
@@ -52,8 +52,8 @@ async fn nothing_follows_the_end_of_the_handshake_but_what_the_command_prints() 
             payload: Bytes::from_static(READY.as_bytes()),
         };
         client.send(Frame::Binary(answer.encode(1))).await.expect("it listens");
-        // A plugin that makes itself ready for ports once the handshake is complete stops reading for good when an
-        // acknowledgement comes after that.
+        // After HandshakeComplete the plugin sets up port forwarding, and stops reading permanently if an
+        // acknowledgement arrives then.
         assert_eq!(hear(&mut frames).await, (Kind::Acknowledge, 0));
         assert_eq!(hear(&mut frames).await, (Kind::Output, payload::HANDSHAKE_COMPLETE));
     };

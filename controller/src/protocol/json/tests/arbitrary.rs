@@ -1,4 +1,4 @@
-//! Messages with random members, by a walk over their descriptors.
+//! Generates messages with random fields by walking their protobuf descriptors.
 
 use std::collections::HashMap;
 
@@ -10,10 +10,10 @@ use rand::{Rng, SeedableRng};
 
 use super::super::super::schema::OWN_MEMBERS;
 
-/// Deeper than any request; a message that has itself as a member ends here.
+/// The maximum nesting depth, which ends recursive messages. It is deeper than any request.
 const DEPTH: usize = 6;
 
-/// A message that is the same for the same seed, of members that AWS knows.
+/// Returns a random message that sets only fields that AWS has. The same seed gives the same message.
 pub(super) fn message(descriptor: &MessageDescriptor, seed: u64) -> DynamicMessage {
     Maker { rng: StdRng::seed_from_u64(seed) }.message(descriptor, 0)
 }
@@ -62,7 +62,7 @@ impl Maker {
             Kind::Bytes => Value::Bytes(self.rng.random::<[u8; 5]>().to_vec().into()),
             Kind::Int32 => Value::I32(self.rng.random()),
             Kind::Int64 => Value::I64(self.rng.random()),
-            // Halves have one exact decimal form.
+            // Multiples of 0.5 have an exact decimal representation, so they survive JSON.
             Kind::Double => Value::F64(f64::from(self.rng.random::<i32>()) / 2.0),
             Kind::Enum(kind) => {
                 let named: Vec<i32> =

@@ -1,7 +1,7 @@
-//! Kills a process that appends, again and again, and checks that nothing is missing that it acknowledged.
+//! Repeatedly kills a process that appends to the log, and checks that nothing that it acknowledged is lost.
 //!
-//! The process is this test binary, started again for the same test, which finds a directory in its environment and then
-//! appends until it is killed. It prints a line for every entry, vote and purge that the log acknowledged. It is
+//! The process is this test binary, started again for the same test. It finds a directory in its environment, and
+//! appends until it is killed. It prints a line for every entry, vote and purge that the log acknowledged. It acts as
 //! the leader for much of the time, and then only a commit acknowledges an entry.
 
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +16,7 @@ use crate::raft::overlap::Overlapped;
 const DIR: &str = "BERTH_CRASH_TEST_DIR";
 const ROUNDS: u64 = 15;
 
-/// Plays the process that is killed.
+/// Runs in the child process: writes to the log and prints each acknowledgement until it is killed.
 async fn append_until_killed(dir: &Path) {
     let (_disk, store) = open(dir);
     let mut store = Overlapped::new(ControllerId::from(1), store, Commits::default());
@@ -83,7 +83,7 @@ async fn nothing_acknowledged_is_lost_by_a_killed_process() {
     assert!(entry_seen > Some(500), "the killed process hardly did anything: {entry_seen:?}");
 }
 
-/// Starts the process, kills it after it acknowledged `lines` things, and returns all that it acknowledged.
+/// Starts the child process, kills it after `lines` acknowledgements, and returns all acknowledgements that it printed.
 fn run_and_kill(dir: &TempDir, lines: u64) -> Vec<String> {
     let this_file = module_path!().split_once("::").unwrap().1;
     let mut child = Command::new(std::env::current_exe().unwrap())

@@ -1,4 +1,4 @@
-//! One controller and its client, in one simulated host. Runs anew after each restart, on the same disk.
+//! One controller and its client on a simulated host. After each restart it runs again on the same disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::raft::{Condition, Config, Consensus, Storage};
 
 const PORT: u16 = 7400;
 
-/// What a controller keeps over a crash, and what the world gives it.
+/// The data of a simulated controller that survives a crash, and its handles to the simulation.
 pub(super) struct Shared {
     pub(super) number: usize,
     pub(super) disk: MemoryDisk,
@@ -99,7 +99,7 @@ impl Shared {
         Setup {
             storage: Storage::Memory(self.disk.clone()),
             address: address(self.number),
-            // Small, so that snapshots are made, sent and installed.
+            // Small limits, so that snapshots are created, sent and installed.
             config: Config { snapshot_every_entries: 200, keep_entries: 20, ..Config::default() },
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
@@ -111,7 +111,8 @@ impl Shared {
         }
     }
 
-    /// What a write is validated on, by each way in turn. Nothing for a write without a condition.
+    /// Returns the view to validate a write on and the write's condition, chosen at random. `None` means an
+    /// unconditional write.
     async fn basis(&self, consensus: &Consensus) -> Option<(View, Condition)> {
         let view = consensus.view();
         match self.entropy.below(3) {
@@ -119,7 +120,7 @@ impl Shared {
                 Some((view, Condition::Term(consensus.leadership().borrow().term)))
             }
             0 => consensus.basis().await,
-            // Also where the product would not try: the leader's check alone must be enough.
+            // Used even where production code would not try it: the leader's revision check alone must be sufficient.
             1 => Some((view.clone(), Condition::Revision(view.revision()))),
             _ => None,
         }
@@ -141,7 +142,7 @@ impl Shared {
         };
         match proposed {
             Ok((revision, _outcome)) => self.ledger.was_acknowledged(name, revision),
-            // May have been carried out, or be carried out later: nothing follows.
+            // The write may have been applied, or may be applied later, so there is nothing to check.
             Err(ProposeError::Unknown) => {}
             Err(ProposeError::NoLeader | ProposeError::Overloaded | ProposeError::TooNew) => {
                 self.ledger.was_not_proposed(name)

@@ -1,10 +1,10 @@
-//! What the clients were told, and what must follow from it.
+//! Records the results that the simulated clients received, and checks these invariants:
 //!
-//! * What was acknowledged is there: in every read that begins afterwards, and in the end on every controller.
-//! * A write that is acknowledged was validated on a view with everything that was acknowledged before it.
-//! * What is known not to have been proposed is nowhere, ever.
+//! * An acknowledged write is visible in every read that begins afterwards, and eventually on every controller.
+//! * An acknowledged write was validated on a view that had every write acknowledged before it.
+//! * A write that was reported as not proposed never appears on any controller.
 //! * A term has one leader.
-//! * States of the same revision are the same state.
+//! * States with the same revision are identical.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,24 +14,25 @@ use berth_model::core::id::Revision;
 use berth_model::state::View;
 use parking_lot::Mutex;
 
-/// States are compared when their revision is a multiple of this: to encode one takes long, and what went apart stays apart.
+/// States are compared only at revisions that are a multiple of this. Encoding a state is slow, and diverged states
+/// stay diverged.
 const COMPARED_EVERY: Revision = 8;
 
-/// Cheap to clone; all clones are one ledger.
+/// The record of the writes and observations of a simulation. Clones are cheap and share the record.
 #[derive(Clone, Default)]
 pub(super) struct Ledger(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
 pub(super) struct Entries {
     proposed: u64,
-    /// In the order in which they were acknowledged.
+    /// The name and revision of each acknowledged write, in order of acknowledgement.
     acknowledged: Vec<(String, Revision)>,
     not_proposed: BTreeSet<String>,
     leaders: BTreeMap<u64, usize>,
     shown: Option<Revision>,
-    /// Digests of states, and the controller that was first seen to have each.
+    /// For each revision, the digest of the state and the first controller seen with it.
     states: BTreeMap<Revision, (u64, usize)>,
-    /// How often a state was held against another controller's.
+    /// The number of times that a state was compared with another controller's.
     compared: usize,
     newest: BTreeMap<usize, View>,
     violations: Vec<String>,
@@ -40,7 +41,7 @@ pub(super) struct Entries {
 // === impl Ledger ===
 
 impl Ledger {
-    /// The name of a controller's next write, which nobody ever used.
+    /// Returns a unique name for a controller's next write.
     pub(super) fn proposes(&self, controller: usize) -> String {
         let mut entries = self.0.lock();
         entries.proposed += 1;
@@ -59,7 +60,7 @@ impl Ledger {
         self.0.lock().acknowledged.last().map(|(name, _)| name.clone())
     }
 
-    /// How many writes were acknowledged so far.
+    /// Returns the number of writes acknowledged so far.
     pub(super) fn acknowledged(&self) -> usize {
         self.0.lock().acknowledged.len()
     }
@@ -78,7 +79,7 @@ impl Ledger {
         self.0.lock().violations.push(violation);
     }
 
-    /// A controller has published a view.
+    /// Records that a controller has published a view at `revision`.
     pub(super) fn shows(&self, revision: Revision) {
         let mut entries = self.0.lock();
         entries.shown = entries.shown.max(Some(revision));
@@ -109,19 +110,19 @@ impl Ledger {
     }
 
     /// # Panics
-    /// When something did not hold.
+    /// If an invariant was violated.
     pub(super) fn check(&self) {
         let entries = self.0.lock();
         assert!(entries.violations.is_empty(), "{:#?}", entries.violations);
     }
 
     /// # Panics
-    /// When a controller lacks something, or has something that nobody proposed.
+    /// If a controller lacks an acknowledged write, or has a write that was reported as not proposed.
     pub(super) fn check_everything_arrived(&self, controllers: usize) {
         let entries = self.0.lock();
         assert_eq!(entries.newest.len(), controllers);
         assert!(entries.compared > 10, "states were hardly compared: {}", entries.compared);
-        // The last ones may be newer than what a controller was last seen to have.
+        // Skip the last 5% of the writes, which may be newer than the last recorded view of a controller.
         let settled = entries.acknowledged.len() - entries.acknowledged.len() / 20;
         for (controller, view) in &entries.newest {
             for (name, revision) in &entries.acknowledged[..settled] {

@@ -1,4 +1,4 @@
-//! The simulated network as listener and connector.
+//! A listener and a connector for the simulated network.
 
 use std::io;
 use std::net::SocketAddr;

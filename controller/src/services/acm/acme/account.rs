@@ -14,7 +14,7 @@ use tokio::sync::OnceCell;
 use super::client::Client;
 use super::{At, Error, Issuing, is_problem};
 
-/// What the private key of the account is sealed for.
+/// The subject under which the private key of the ACME account is sealed.
 const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL;
 
 /// The account key of this leader, as PKCS #8. Concurrent first orders share one registration.
@@ -46,7 +46,8 @@ pub fn read_binding(path: &Path) -> Result<Arc<ExternalAccountKey>, BindingError
 // === impl Issuing ===
 
 impl Issuing {
-    /// The account that other certificates were ordered with, or a new one.
+    /// Returns the ACME account that other certificates were ordered with, or a new one, and stores its key in the
+    /// certificate.
     pub(super) async fn account(&self, at: &At, client: &Client) -> Result<Account, Error> {
         let key = self.accounts.get_or_try_init(|| self.account_key(client)).await?;
         let encoded = STANDARD.encode(key);

@@ -1,4 +1,5 @@
-//! HTTP for one ACME order or renewal check. Remembers `Retry-After`, which the library leaves out of its errors.
+//! The HTTP client for one ACME order or renewal check. Records `Retry-After`, which the ACME library omits from its
+//! errors.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::limits::WEB_TIMEOUT;
 use crate::proposer::Proposer;
 use crate::web;
 
-/// Clones share the remembered `Retry-After`.
+/// An HTTP client for the ACME server. Clones share the recorded `Retry-After`.
 #[derive(Clone)]
 pub(super) struct Client {
     web: web::Client,
@@ -42,7 +43,8 @@ impl Client {
         let delay = web::retry_after(&response);
         response.headers_mut().remove(RETRY_AFTER);
         *self.retry_after.lock() = delay.map(|delay| now.plus(delay));
-        // The library polls by this header, and needs it neither zero nor large enough to overflow.
+        // The ACME library takes its polling delay from `Retry-After`, which must be neither zero nor large enough to
+        // overflow.
         if let Some(delay) = delay {
             response.headers_mut().insert(RETRY_AFTER, delay.as_secs().max(1).into());
         }

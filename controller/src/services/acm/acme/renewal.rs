@@ -1,4 +1,5 @@
-//! ACME Renewal Information (ARI): the server may ask for an early renewal, as before a revocation. Source: RFC 9773.
+//! ACME Renewal Information (ARI): the server may request an early renewal, for example before a revocation. Source:
+//! RFC 9773.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use x509_parser::extensions::ParsedExtension;
 use super::client::{Client, timestamp};
 use super::{At, Issuing};
 
-/// How the server identifies a certificate: by authority key identifier and serial number.
+/// Returns the ARI identifier of a certificate: its authority key identifier and serial number.
 pub(super) fn identifier(pem: &str) -> Option<CertificateIdentifier<'static>> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
@@ -30,8 +31,8 @@ pub(super) fn identifier(pem: &str) -> Option<CertificateIdentifier<'static>> {
 // === impl Issuing ===
 
 impl Issuing {
-    /// A random time in the window that the server suggests. `None` if it suggests none, for whatever reason: the
-    /// certificate is then renewed by its expiry date.
+    /// Returns a random time in the renewal window that the ACME server suggests. Returns `None` if there is no
+    /// suggestion, for any reason. The certificate's expiry date then decides when it is renewed.
     pub(super) async fn suggested_renewal(&self, at: &At, client: &Client) -> Option<Timestamp> {
         let id = identifier(&self.find(at)?.body_pem)?;
         let directory = get(client, &self.server.directory).await?;

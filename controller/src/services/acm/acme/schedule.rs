@@ -1,4 +1,4 @@
-//! When each certificate is ordered, retried and checked for early renewal.
+//! Decides when each certificate is ordered, retried and checked for early renewal.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// How often renewal information is fetched, unless the server sends `Retry-After`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
-/// Failed orders in a row after which a bad nonce no longer gets a prompt retry.
+/// The number of consecutive failed orders after which a `badNonce` error is not retried promptly any more.
 const PROMPT_RETRIES: u32 = 6;
 
-/// What the leader remembers of one certificate.
+/// The leader's in-memory retry and renewal timers of one certificate.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Timers {
     failed_orders: u32,
     check_at: Timestamp,
-    /// When the server wants it renewed.
+    /// The renewal time that the ACME server suggested.
     renew_at: Option<Timestamp>,
 }
 
@@ -50,7 +50,7 @@ impl Worker for Issuing {
         Settings { concurrency, timeout, backoff: (MINUTE, HOUR), ..Settings::new("acme-certificate", TICK) }
     }
 
-    /// Also forgets the timers of deleted certificates.
+    /// Returns the certificates that are due for an order or a check, and drops the timers of deleted certificates.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<At> {
         let (mut timers, mut due) = (self.timers.lock(), Vec::new());
         let known = std::mem::take(&mut *timers);
@@ -84,7 +84,7 @@ impl Issuing {
         let result = self.attempt(at, &client).await;
         let now = self.job.now();
         let Err(error) = result else {
-            // A server that always suggests renewing now must not cause a loop of orders.
+            // An ACME server that always suggests immediate renewal must not cause a loop of orders.
             let check_at = if is_renewal { now.plus(HOUR) } else { now };
             let issued = Outcome::done(1, "the certificate was issued").not_before(TICK);
             return (Timers { check_at, ..Timers::default() }, issued);
@@ -116,7 +116,7 @@ impl Issuing {
 impl Timers {
     fn work(self, certificate: &Certificate, now: Timestamp) -> Option<Work> {
         if certificate.is_due(now) || self.renew_at.is_some_and(|at| at <= now) {
-            // Stored, so that a new leader obeys it too.
+            // `Retry-After` is stored in the state, so that a new leader obeys it too.
             let retry_after = certificate.failure().and_then(|failure| failure.retry_after);
             return retry_after.is_none_or(|at| at <= now).then_some(Work::Order);
         }

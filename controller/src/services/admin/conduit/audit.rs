@@ -1,4 +1,5 @@
-//! Who did what in which container: one line when it begins and one when it has ended, for whoever has to account for it.
+//! Audit records of exec streams: who did what in which container. One line is written at the start, and one at the
+//! end.
 
 use berth_model::ecs::validate::execute_command::Place;
 use berth_process::clock::Clock;
@@ -10,7 +11,7 @@ use tracing::info;
 
 use crate::api::auth::Principal;
 
-/// What is accounted for.
+/// The audit data of one exec, copy or port-forwarding session.
 pub(super) struct Record {
     caller: String,
     from: String,
@@ -20,19 +21,19 @@ pub(super) struct Record {
     session: String,
     action: String,
     is_forced: bool,
-    /// It has its place in the history.
+    /// Whether the session is also recorded in the task's history.
     is_kept: bool,
     began_unix_ms: i64,
     clock: Clock,
 }
 
-/// One that has begun. Its end is written when it goes.
+/// The audit record of a running session. Dropping it logs the end of the session.
 pub(super) struct Begun {
     record: Record,
     ended: Option<Result<i32, String>>,
 }
 
-/// What a line of the history may take.
+/// The maximum length of a line in the task's history.
 const LINE_BYTES: usize = 512;
 
 // === impl Record ===
@@ -61,7 +62,8 @@ impl Record {
         }
     }
 
-    /// What the history says of its beginning. Connections are left to the log: they come by the hundred.
+    /// Returns the history line for the start of the session. Returns `None` for port forwarding and file stats, which
+    /// are only logged: connections come by the hundred.
     pub(super) fn line(&self) -> Option<String> {
         let insisted = if self.is_forced { ", forced" } else { "" };
         let Self { caller, from, container, action, .. } = self;
@@ -89,7 +91,7 @@ impl Record {
 // === impl Begun ===
 
 impl Begun {
-    /// Notices how it ended.
+    /// Records the exit code or the error in `output`, if it has one.
     pub(super) fn note(&mut self, output: &Result<ConduitOutput, Status>) {
         match output {
             Ok(output) if !output.error.is_empty() => self.ended = Some(Err(output.error.clone())),
@@ -100,7 +102,8 @@ impl Begun {
 }
 
 impl Begun {
-    /// What the history says of its end.
+    /// Returns the history line for the end of the session, or `None` if it has not ended or is not recorded in the
+    /// history.
     pub(super) fn line(&self) -> Option<String> {
         let Record { caller, container, action, is_kept, .. } = &self.record;
         let ended = match self.ended.as_ref().filter(|_| *is_kept)? {
@@ -151,7 +154,7 @@ fn cut(mut line: String) -> String {
     line
 }
 
-/// What was done, in one line.
+/// Describes the requested action in one line.
 fn action(open: &OpenConduit) -> String {
     match open.target.as_ref().and_then(|target| target.target.as_ref()) {
         Some(Target::Command(command)) => format!("run {:?}", command.arguments),

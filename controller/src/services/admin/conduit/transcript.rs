@@ -1,7 +1,7 @@
-//! What was printed in a session, kept in a log group if its cluster says so.
+//! Stores the output of an exec session in a log group, if the cluster's configuration requires it.
 //!
-//! Keeping never holds up a session: what does not fit on the way to the archive is left out, and the log says how much. The
-//! stream is named as the session, and there though nothing was printed.
+//! Storing never blocks a session: output that does not fit into the buffer is dropped, and the transcript reports how
+//! many bytes. The log stream is named after the session, and is created even if there is no output.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,27 +22,27 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::handlers::Shared;
 use crate::limits::{TRANSCRIPT_BATCH_BYTES, TRANSCRIPT_BYTES, TRANSCRIPT_CHUNKS, TRANSCRIPT_LINE_BYTES};
 
-/// How long what is printed gathers before it is kept.
+/// How long output is batched before it is stored.
 const GATHER: Duration = Duration::from_secs(1);
-/// Attempts to keep a part, with pauses of up to a second between them.
+/// The number of attempts to store a batch, with up to a second between them.
 const ATTEMPTS: usize = 8;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// What was printed at once, and whether to standard error.
+/// A chunk of output: whether it is from standard error, and its bytes.
 type Chunk = (bool, Vec<u8>);
 
-/// The session's end of it.
+/// The session's handle for adding output to its transcript.
 pub(super) struct Transcript {
     chunks: mpsc::Sender<Chunk>,
     lost_bytes: Arc<AtomicUsize>,
-    /// What may still be kept.
+    /// The number of bytes that the transcript can still accept.
     room_bytes: usize,
 }
 
-/// The archive's end of it.
+/// The background task that writes a session's output to the log archive.
 struct Keeper {
     shared: Arc<Shared>,
     group_id: u64,
@@ -50,18 +50,18 @@ struct Keeper {
     chunks: mpsc::Receiver<Chunk>,
     lost_bytes: Arc<AtomicUsize>,
     lines: Lines,
-    /// Of the last event.
+    /// The `order` in the position of the last stored event.
     order: u64,
     origin: u64,
 }
 
-/// Lines out of what is printed. Standard output and standard error each have their own.
+/// Splits output into lines. Standard output and standard error are buffered separately.
 #[derive(Default)]
 struct Lines {
     rest: [Vec<u8>; 2],
 }
 
-/// The group that is to have what is printed in this conduit, if any is.
+/// Returns the id of the log group for this session's transcript, or `None` if no transcript is stored.
 pub(super) fn group(
     shared: &Shared,
     place: &Place,
@@ -103,7 +103,7 @@ impl Transcript {
         Self { chunks: sender, lost_bytes, room_bytes: TRANSCRIPT_BYTES }
     }
 
-    /// Something was printed.
+    /// Adds output to the transcript, or counts it as dropped if it does not fit.
     pub(super) fn note(&mut self, output: &ConduitOutput) {
         let bytes = &output.bytes;
         if bytes.is_empty() {
@@ -122,7 +122,7 @@ impl Transcript {
 // === impl Keeper ===
 
 impl Keeper {
-    /// Keeps what comes until the session has ended.
+    /// Stores the session's output until the session ends.
     async fn run(mut self) {
         self.keep(Vec::new()).await;
         let mut is_over = false;
@@ -139,7 +139,7 @@ impl Keeper {
         }
     }
 
-    /// Takes what comes, and what comes soon after it; whether that was all.
+    /// Waits for output, then collects lines into `texts` for up to `GATHER`. Returns whether the session has ended.
     async fn gather(&mut self, texts: &mut Vec<String>) -> bool {
         let (mut bytes, mut until) = (0, None);
         while bytes < TRANSCRIPT_BATCH_BYTES {
@@ -207,13 +207,13 @@ impl Lines {
         }
     }
 
-    /// What has no end is a line too.
+    /// Flushes any unterminated output as a final line.
     fn end(&mut self, texts: &mut Vec<String>) {
         self.rest.iter_mut().for_each(|rest| finish(rest, texts));
     }
 }
 
-/// An empty line is no event.
+/// Moves the buffered line to `texts`. Empty lines are dropped.
 fn finish(rest: &mut Vec<u8>, texts: &mut Vec<String>) {
     let line = String::from_utf8_lossy(rest);
     let line = line.trim_end_matches(['\r', '\n']);

@@ -1,5 +1,5 @@
-//! The log of a container that logs to `awslogs`, from the archive: it is there though the container, its task and its host
-//! are gone.
+//! Reads the log of an `awslogs` container from the log archive, where it outlives the container, its task and its
+//! host.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,33 +23,33 @@ use crate::limits::ARCHIVE_TAIL;
 use crate::region::{Chosen, Regions};
 use crate::store::logs::LogArchive;
 
-/// How often a log that is followed is looked at.
+/// The polling interval for a log that is followed.
 const LOOK: Duration = Duration::from_millis(500);
-/// How often it is looked at in vain after its task ended, before it ends as well: an agent sends what it has every second.
+/// The number of empty polls after the task has stopped before the stream ends. An agent ships logs every second.
 const LAST_LOOKS: u32 = 6;
-/// Events of the same second may arrive out of order: those are looked at again.
+/// How far back each poll reads again, because events within the same second may arrive out of order.
 const OVERLAP_MS: i64 = 1_000;
-/// Events that are read at a time.
+/// The maximum number of events in one read.
 const AT_A_TIME: u32 = 1_000;
 
-/// Where the log of a container is in the archive.
+/// The location of a container's log in the archive.
 pub(super) struct Place {
     container: String,
     group_id: u64,
     stream: String,
 }
 
-/// Which part of it is wanted.
+/// The part of a log that the caller requested.
 #[derive(Clone, Copy)]
 pub(super) struct Part {
     pub(super) follow: bool,
     pub(super) tail: Option<u32>,
     pub(super) since: Option<Timestamp>,
-    /// When it was asked for: one that is not followed ends there, however fast it grows.
+    /// The time of the request. A log that is not followed ends there, however fast it grows.
     pub(super) now: Timestamp,
 }
 
-/// Reads on and on.
+/// Reads one container's log from the archive, and polls for new events when following.
 struct Reader {
     archive: Arc<dyn LogArchive>,
     consensus: Arc<dyn Consensus>,
@@ -58,16 +58,17 @@ struct Reader {
     place: Place,
     part: Part,
     from: Position,
-    /// Nothing before is looked at again.
+    /// The earliest position that a poll may read again.
     floor: Position,
-    /// What was shown of what will be looked at again.
+    /// The positions already sent within the overlap that the next poll reads again, to skip duplicates.
     shown: BTreeSet<Position>,
     chunks: VecDeque<LogChunk>,
     looks_in_vain: u32,
     is_over: bool,
 }
 
-/// The log of a container, if it goes to the archive; why it cannot be found there, if so.
+/// Returns the location of a container's log in the archive. Returns `None` if it does not use `awslogs`, or if its log
+/// group or stream is unknown.
 pub(super) fn place(
     container: &ecs::ContainerDefinition,
     task: &Task,
@@ -93,7 +94,7 @@ pub(super) fn place(
     Some(Place { container: name.to_owned(), group_id, stream })
 }
 
-/// What the archive has of it, and what it will have.
+/// Returns a stream of the archived log at `place`, including future events if `part.follow` is set.
 pub(super) fn read(
     archive: Arc<dyn LogArchive>,
     consensus: Arc<dyn Consensus>,
@@ -139,7 +140,7 @@ impl Reader {
             if self.is_over {
                 return None;
             }
-            // Asked before the look, so that what was written last is not missed.
+            // Check before polling, so that the task's last output is not missed.
             let has_ended = self.has_ended();
             let is_partial = match self.look().await {
                 Ok(is_partial) => is_partial,
@@ -158,12 +159,12 @@ impl Reader {
         }
     }
 
-    /// Takes the next events; whether more are there already.
+    /// Fetches the next events. Returns whether more are available right away.
     async fn look(&mut self) -> Result<bool, Status> {
         if let Some(tail) = self.part.tail.take() {
             let found = self.last(tail.clamp(1, ARCHIVE_TAIL)).await?;
             let first = found.events.first().and_then(|found| found.event.as_ref()?.key.as_ref());
-            // What is before that was not asked for.
+            // Events before the requested tail must not be read later.
             self.floor = first.map_or(self.floor, Position::from_message);
             self.note(found);
             if tail == 0 {
@@ -178,7 +179,7 @@ impl Reader {
         Ok(is_partial)
     }
 
-    /// The last events, in the order of their times.
+    /// Returns the last `count` events, oldest first.
     async fn last(&self, count: u32) -> Result<peer::ReadLogEventsResponse, Status> {
         let mut last = peer::ReadLogEventsResponse::default();
         let (mut until, mut left) = (Position::at(i64::MAX), usize::try_from(count).unwrap_or(usize::MAX));
@@ -196,7 +197,7 @@ impl Reader {
         Ok(last)
     }
 
-    /// Events from where the reader is; the last before a position, if one is given.
+    /// Reads events forward from the current position or, if `before` is given, backward from there.
     async fn read(
         &self,
         before: Option<Position>,
@@ -222,7 +223,7 @@ impl Reader {
             }
         }
         if let Some(last) = self.shown.last().copied() {
-            // While there is more the reader only goes forward; at the end it looks at the last second again.
+            // While more events are available, only move forward. At the end of the log, read the last second again.
             let again = Position::at(last.timestamp_ms - OVERLAP_MS);
             self.from = if found.is_partial { last.next() } else { self.floor.max(again) };
             self.shown = self.shown.split_off(&again);

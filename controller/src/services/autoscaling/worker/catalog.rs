@@ -1,4 +1,4 @@
-//! Calls `describe` and `list` of each driver at intervals, and records what they show.
+//! Calls `describe` and `list` on each machine driver periodically, and records the results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use crate::api::error::Error;
 use crate::job::{self, Job, Outcome, Settings, Worker};
 
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(600);
-/// Short enough for the two minutes of a Spot notice.
+/// The interval between `list` calls. It is short enough for the two minutes of a Spot interruption notice.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
-/// The interval while a machine has not joined or its host is lost, and the first one after a failure.
+/// The `list` interval while a machine has not joined or its host is lost. Also the first retry delay after a failure.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest interval of a driver that keeps failing.
+/// The maximum retry delay for a driver that keeps failing.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(300);
 
-/// See the module.
+/// The job that polls each machine driver for its shapes, images and machines.
 pub(in super::super) struct Catalogs {
     calls: Calls,
-    /// By driver.
+    /// The times of the last calls, by driver name.
     surveys: Mutex<BTreeMap<String, Survey>>,
 }
 
-/// When a driver was last called.
+/// The times of the last `describe` and `list` calls to a driver.
 struct Survey {
     described_at: Option<Instant>,
-    /// `None` if the last round failed.
+    /// The time of the last `list` call, or `None` if the last round failed.
     listed_at: Option<Instant>,
 }
 
@@ -50,7 +50,7 @@ fn seen(machine: &berth_driver::Machine) -> Seen {
     }
 }
 
-/// A driver has an entry for each zone of a shape. The state has one for the shape.
+/// Merges a driver's entries, one for each shape and zone, into one `Shape` for each name.
 fn shapes(description: &Description) -> Vec<Shape> {
     let mut shapes: Vec<Shape> = Vec::new();
     for entry in &description.shapes {
@@ -141,7 +141,7 @@ impl Calls {
         })
     }
 
-    /// One round of calls. Returns what is wrong with the driver.
+    /// Calls `describe` if it is due, and then `list`. Returns the driver's problem, if any.
     async fn survey(
         &self,
         driver: &Driver,
@@ -183,7 +183,8 @@ impl Calls {
         Ok(())
     }
 
-    /// Acts on the driver's list, and updates the orphans. Returns what is wrong with the driver.
+    /// Compares the driver's machine list with the state, records the differences and deletes expired orphans. Returns
+    /// the driver's problem, if any.
     async fn compare(
         &self,
         driver: &Driver,
@@ -195,12 +196,12 @@ impl Calls {
             Ok(all) => all,
             Err(error) => return Ok(Some(format!("list failed: {}", failure(&error).message))),
         };
-        // A stale view must not make a new machine an orphan.
+        // Read a current view, because a stale one would make a new machine look like an orphan.
         let whole = self.shared.installation().await?;
         let knows = |view: &berth_model::state::Installation, id: &str| {
             view.every_region().any(|region| region.asg().machine(id).is_some())
         };
-        // Nor is a machine an orphan that was deleted during the call.
+        // A machine that was deleted from the state during the `list` call is not an orphan either.
         all.retain(|it| {
             it.belongs_to(installation) && (knows(&whole, &it.token) || !knows(&before, &it.token))
         });

@@ -1,4 +1,4 @@
-//! The driver calls for one machine. Each is recorded before it is made, and is safe to repeat.
+//! Makes the driver calls for one machine. Each call is recorded before it is made, and is safe to repeat.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,26 +25,26 @@ use crate::services::host::NewToken;
 
 /// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
 const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
-/// The interval at which `delete` is repeated while the machine is stopping, and for how long.
+/// The interval and the total time for which `delete` is repeated while the machine is stopping.
 const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
 
-/// The pause after a scan, so that a busy cluster does not cause one for each log entry.
+/// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
-/// Calls of one kind that run at a time for each driver, so that one which hangs delays no other.
+/// The maximum number of concurrent calls of one kind. It is per driver, so that a hanging driver delays no other.
 const CALLS: usize = 32;
 
 /// The job that creates and deletes machines.
 pub(in super::super) struct Machines {
     calls: Calls,
-    /// By driver and kind of call.
+    /// The semaphores that limit concurrent calls, by driver and kind of call.
     turns: Mutex<BTreeMap<(String, Work), Arc<Semaphore>>>,
 }
 
-/// What a machine needs.
+/// The next action for a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     Create,
-    /// It has joined, so its join tokens go.
+    /// Delete the join tokens of a machine that has joined.
     DeleteTokens,
     Delete,
 }
@@ -80,7 +80,7 @@ impl Worker for Machines {
     }
 
     fn settings(&self) -> Settings {
-        // The limit is for each driver, in `turns`.
+        // Concurrency is limited per driver, by the semaphores in `turns`.
         let (concurrency, timeout) = (usize::MAX, self.calls.round_timeout());
         let settings = Settings::new("machine", PERIOD);
         Settings { on_change: Some(SCAN_PAUSE), concurrency, timeout, backoff: (PERIOD, PERIOD), ..settings }
@@ -100,10 +100,10 @@ impl Worker for Machines {
         let turns =
             Arc::clone(self.turns.lock().entry((machine.spec.driver.clone(), work)).or_insert_with(new));
         let _turn = job::without_timeout(turns.acquire()).await;
-        // The machine may have changed during the wait.
+        // Check again, because the machine may have changed while waiting for the semaphore.
         let Some(job) = self.due(&at).filter(|job| job.work == work) else { return nothing };
         match self.calls.work(&job).await {
-            // The machine's record has the time of the retry.
+            // The time of the retry is stored in the machine's record.
             Ok(Some(failure)) => Outcome::failed(failure).wake_in(SCAN_PAUSE),
             Ok(None) => Outcome::done(1, format!("{work:?} succeeded")),
             Err(error) => Outcome::failed(format!("cannot record a step: {error}")),
@@ -123,7 +123,7 @@ impl Machines {
 // === impl Calls ===
 
 impl Calls {
-    /// Returns the driver's error, if it had one.
+    /// Performs the action that a machine is due for. Returns the driver's error message, if any.
     async fn work(&self, job: &Job) -> Result<Option<String>, Error> {
         let missing = || berth_driver::Error::unknown("the driver is not configured on the leader");
         let step = match (job.work, self.drivers.get(&job.machine.spec.driver)) {
@@ -159,12 +159,12 @@ impl Calls {
             Ok(made) => Step::Created { driver_id: made.id, address: made.address },
             Err(error) => Step::CreateFailed(failure(&error)),
         };
-        // The outcome of an earlier call is unknown.
+        // An earlier `create` call has an unknown outcome, so the machine may exist already.
         if machine.phase == Phase::Creating {
             let is_made =
                 |made: &berth_driver::Machine| made.token == machine.id && made.state == Power::Running;
             let listed = driver.list(whole.cluster_id()).await.map(|all| all.into_iter().find(is_made));
-            // An error of `list` says nothing about the machine.
+            // A failed `list` does not show whether the machine exists, so the outcome stays unknown.
             if let Some(found) =
                 listed.map_err(|error| berth_driver::Error { code: Code::Unknown, ..error }).transpose()
             {
@@ -219,7 +219,7 @@ impl Calls {
     async fn delete(&self, job: &Job, driver: &Driver) -> Result<Step, Error> {
         let (machine, id) = (&*job.machine, job.machine.driver_id.as_deref());
         if machine.join_tokens.is_empty() {
-            // `create` was never called.
+            // `create` was never called, so the driver has nothing to delete.
             return Ok(Step::Gone);
         }
         self.delete_tokens(machine).await?;
@@ -245,7 +245,7 @@ impl Calls {
                     break berth_driver::Error::unknown(format!("the machine is still {state}"));
                 }
                 Ok(_) => has_begun = true,
-                // A deletion that has begun cannot be taken back.
+                // A deletion that has begun cannot be undone, so treat the outcome as unknown.
                 Err(error) if has_begun => break berth_driver::Error { code: Code::Unknown, ..error },
                 Err(error) => break error,
             }
@@ -254,7 +254,7 @@ impl Calls {
         Ok(Step::DeleteFailed(failure(&error)))
     }
 
-    /// Revokes the host of a deleted machine. It may have joined while it was being deleted.
+    /// Revokes the host credentials of a deleted machine, which may have joined while it was being deleted.
     async fn revoke(&self, job: &Job) -> Result<(), Error> {
         let whole = self.shared.parts.consensus.view();
         let hosts = whole.hosts().all().filter(|host| job.machine.join_tokens.contains(&host.token_id));

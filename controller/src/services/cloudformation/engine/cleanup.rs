@@ -29,7 +29,7 @@ impl Planner<'_> {
             if !failed.is_empty() || open.is_empty() {
                 return self.finish(&failed);
             }
-            // Resources of different templates can depend on each other in a circle.
+            // Retired resources from different templates can form a dependency cycle. Delete them all at once.
             ready.extend(&open);
         }
         let steps = open.iter().filter(|resource| resource.step.is_some() && !is_waiting(resource)).count();
@@ -55,7 +55,8 @@ impl Planner<'_> {
         self.edits.push(Edit::Forget(resource.token.clone()));
     }
 
-    /// Whether the stack still has the same physical resource, because a call that creates also overwrites.
+    /// Returns whether a current resource has the same physical id as `retired`. That happens because some create calls
+    /// overwrite.
     fn is_in_use(&self, retired: &Resource) -> bool {
         fn identity(resource: &Resource) -> (&str, Option<&str>) {
             (&resource.type_name, resource.physical.as_ref().map(|physical| physical.id.as_str()))
@@ -79,7 +80,8 @@ impl Planner<'_> {
             }
     }
 
-    /// After an update, resources that failed to delete stay retired, and the next operation tries again.
+    /// Ends the operation. After an update, resources that failed to delete stay retired, and the next operation tries
+    /// again.
     fn finish(&mut self, failed: &[&Arc<Resource>]) {
         let status = match (self.stack.status, failed.is_empty()) {
             (Status::DeleteInProgress, true) => Status::DeleteComplete,

@@ -18,7 +18,7 @@ use super::plan::{Planner, STEPS, is_full};
 
 const TOKEN_DIGITS: &[u8; 36] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 const TOKEN_LENGTH: u32 = 12;
-/// AWS's reason, which CDK recognises.
+/// AWS's status reason for a replacement, which CDK recognises.
 const REPLACING: &str =
     "Requested update requires the creation of a new physical resource; hence creating one.";
 
@@ -30,7 +30,8 @@ fn policy(policy: blueprint::Policy) -> Policy {
     }
 }
 
-/// A resource with the attributes of the template that need no call.
+/// Returns `resource` with the template's `DependsOn` and its deletion and replacement policies, which need no API
+/// call.
 fn with_attributes(resource: &Resource, node: &Node) -> Resource {
     Resource {
         depends_on: node.depends_on.clone(),
@@ -43,7 +44,7 @@ fn with_attributes(resource: &Resource, node: &Node) -> Resource {
 // === impl Planner ===
 
 impl Planner<'_> {
-    /// Whether every resource matches the blueprint.
+    /// Starts the steps that are ready. Returns whether every resource matches the blueprint.
     pub(super) fn converge(&mut self, blueprint: &Blueprint) -> bool {
         let stack = self.stack;
         let previous = stack.retired.values().filter(|resource| resource.retired == Some(Retired::Previous));
@@ -82,7 +83,7 @@ impl Planner<'_> {
         self.settled.len() == blueprint.resources().len()
     }
 
-    /// The id of the operation, and in its rollback another.
+    /// Returns the id of the current pass over the resources: the operation's id, with a suffix during rollback.
     fn pass(&self) -> String {
         let suffix = if self.operation.phase == Phase::Rollback { "/rollback" } else { "" };
         format!("{}{suffix}", self.operation.id)
@@ -99,7 +100,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Fails a resource before any call.
+    /// Marks a resource as failed before any API call is made for it.
     fn reject(&mut self, node: &Node, exists: bool, problem: &str) {
         let logical_id = node.declared.logical_id.clone();
         self.stop(&format!("{logical_id} failed: {problem}"));
@@ -112,7 +113,7 @@ impl Planner<'_> {
         }));
     }
 
-    /// Whether the resource matches its node. If not, this adds the edits that start its step.
+    /// Returns whether the resource matches its node in the blueprint. If not, adds the edits that start its step.
     fn bring(
         &mut self,
         blueprint: &Blueprint,
@@ -129,7 +130,8 @@ impl Planner<'_> {
         let (changed, wanted) = (differences(resource, &old, node, &new), with_attributes(resource, node));
         let is_same = changed.is_empty() && resource.tags == self.tags();
         let is_rollback = self.operation.phase == Phase::Rollback;
-        // The template of a nested stack can change under the same URL, so it takes part in every update and in its rollback.
+        // The template of a nested stack can change under the same URL, so a nested stack is part of every update and
+        // rollback.
         let is_forced = resource.type_name == nested::TYPE
             && if is_rollback {
                 resource.operation == self.operation.id
@@ -156,7 +158,7 @@ impl Planner<'_> {
         } else if changed.iter().any(|(_, replacement)| *replacement != Replacement::Never) {
             name_conflict(resource, &old, &new, &changed).map_or(Ok(()), Err)?;
             let why = if is_rollback || has_previous { Retired::Replaced } else { Retired::Previous };
-            // The new template's UpdateReplacePolicy decides about the old resource.
+            // The new template's UpdateReplacePolicy applies to the old resource.
             self.edits.push(Edit::Put(Arc::new(Resource {
                 replace_policy: wanted.replace_policy,
                 ..resource.clone()
@@ -164,7 +166,7 @@ impl Planner<'_> {
             self.edits.push(Edit::Retire(resource.logical_id.clone(), why));
             self.create(node, &new, Verb::Update);
         } else {
-            // A step that failed is repeated from where it began.
+            // A failed update is retried against the same previous properties as its first attempt.
             let is_retry = is_same && !matches!(resource.status, ResourceStatus::Complete(_));
             let before = if is_retry {
                 resource.before.clone()
@@ -210,7 +212,7 @@ impl Planner<'_> {
     }
 }
 
-/// Whether a step waits for something, which may be a resource that has not been started.
+/// Returns whether the resource's step is waiting, possibly for a resource that has not been started.
 pub(super) fn is_waiting(resource: &Resource) -> bool {
     resource.step.is_some_and(|step| step.stage != Stage::Create) && resource.reason.is_some()
 }

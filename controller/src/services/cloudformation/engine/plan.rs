@@ -17,9 +17,9 @@ use serde_json::Value;
 use super::super::cut;
 use super::super::data_key::DataKey;
 
-/// The steps of a stack that make calls at a time. Those that wait do not count.
+/// The maximum number of steps of a stack that make calls concurrently. Waiting steps do not count.
 pub(super) const STEPS: usize = 16;
-/// No resource is added to a write that has this size, which keeps it below the limit of a proposal.
+/// The size at which a batch of edits accepts no more resources. This keeps it below the size limit of a proposal.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// The state of a stack, and the edits that have been decided from it.
@@ -31,19 +31,19 @@ pub(super) struct Planner<'a> {
     pub(super) key: &'a DataKey,
     pub(super) entropy: &'a Entropy,
     pub(super) now: Timestamp,
-    /// Whether a call is in progress.
+    /// Whether an API call for one of the stack's resources is in progress.
     pub(super) has_calls: bool,
     /// Logical ids that are known to match the definition in this phase.
     pub(super) settled: &'a mut BTreeSet<String>,
     pub(super) edits: Vec<Edit>,
 }
 
-/// How the operation stands that a nested stack's update belongs to.
+/// The status of the parent stack's operation that a nested stack's update belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parent {
     Updating,
     RollingBack,
-    /// It is final, or there is none.
+    /// The outcome of the parent's operation is final, or there is no parent operation.
     Decided,
 }
 
@@ -121,7 +121,7 @@ impl Planner<'_> {
         }));
     }
 
-    /// The value of `Ref` or of an attribute.
+    /// Returns the `Ref` value or an attribute of the resource with logical id `id`.
     pub(super) fn resolve(&self, id: &str, attribute: Option<&str>) -> Result<Option<Value>, String> {
         let physical = self.stack.resources.get(id).and_then(|resource| resource.physical.as_ref());
         let value = physical.map(|physical| self.key.attribute(physical, attribute)).transpose()?.flatten();
@@ -147,7 +147,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Ends a phase that was stopped, once no call is in progress and every creation has its result.
+    /// Ends a phase that was stopped, once no call is in progress and the result of every resource creation is
+    /// recorded.
     fn wind_down(&mut self, reason: &str) {
         let stack = self.stack;
         let unfinished = || stack.resources.values().filter(|resource| resource.step.is_some());
@@ -193,12 +194,12 @@ impl Planner<'_> {
         if conflicts.is_empty() { Ok(outputs) } else { Err(conflicts.join(" ")) }
     }
 
-    /// All resources match the definition.
+    /// Records the outputs and ends the phase, once all resources match the definition.
     fn complete(&mut self, blueprint: &Blueprint) {
         let (stack, is_rollback) = (self.stack, self.operation.phase == Phase::Rollback);
         match self.outputs(blueprint) {
             Ok(outputs) => self.edits.push(Edit::Outputs(outputs)),
-            // The outputs of the last operation that succeeded stay.
+            // If the outputs cannot be evaluated in a rollback, retain those of the last successful operation.
             Err(_) if is_rollback => {}
             Err(problem) => return self.stop(&problem),
         }

@@ -1,6 +1,6 @@
-//! Runs the operations of one stack: records what the planner decides, makes the calls, and records their results.
+//! Runs the operations of one stack: records the planner's decisions, makes the API calls, and records their results.
 //!
-//! All that it remembers can be lost. Every write names the generation that it was decided from.
+//! The runner's in-memory state can be lost safely. Every write carries the stack generation that it was planned from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +22,13 @@ use super::step::{Call, Finished};
 use crate::job::{self, Job};
 use crate::proposer::ProposeError;
 
-/// How soon a request's change of the stack, such as a cancellation, or one of its parent is noticed.
+/// The polling interval for changes to the stack, such as a cancellation, and to its parent stack.
 const TICK: Duration = Duration::from_millis(100);
-/// The pause between two calls of a step that waits is a tenth of its age, within these bounds.
+/// The minimum and maximum delay between two calls of a waiting step. Within these bounds, the delay is a tenth of the
+/// step's age.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 
-/// A blueprint, or why a definition has none.
+/// The blueprint of a definition, or the error from evaluating it.
 type Evaluated = Result<Arc<Blueprint>, String>;
 
 pub(super) struct Runner {
@@ -36,11 +37,11 @@ pub(super) struct Runner {
     id: String,
     /// The definition that was evaluated last, with the result.
     evaluated: Option<(Arc<Definition>, Evaluated)>,
-    /// The operation and phase that the next two fields are about.
+    /// The operation id and phase that `settled` and `due` apply to.
     pass: Option<(String, Phase)>,
     /// Logical ids that were found to match the definition.
     settled: BTreeSet<String>,
-    /// When the steps that wait are called again, by token.
+    /// The time of the next call of each waiting step, by token.
     due: BTreeMap<String, Instant>,
     /// The tokens of the steps that this runner recorded and has not called yet.
     fresh: BTreeSet<String>,
@@ -58,10 +59,10 @@ impl Runner {
         Self { job, region, id, evaluated: None, pass: None, settled, due, fresh, busy, calls, finished }
     }
 
-    /// Returns when the stack has no operation in progress.
+    /// Runs the stack's operations, and returns when none is in progress.
     pub(super) async fn run(mut self) -> Result<(), ApiError> {
         loop {
-            // Each call and each write has a timeout of its own.
+            // Report progress on every iteration: each call and each write has its own timeout.
             job::progress();
             let view = self.job.feed.view().in_region(self.region.as_ref());
             let Some(stack) = view.stacks().stack(&self.id) else { return Ok(()) };
@@ -118,7 +119,7 @@ impl Runner {
         result
     }
 
-    /// Whether the edits are known to be in the state. Calls continue meanwhile.
+    /// Proposes the edits, and returns whether they are known to be applied. Calls in progress continue meanwhile.
     async fn write(&mut self, stack: &Stack, edits: Vec<Edit>) -> bool {
         let mut started = Vec::new();
         for edit in &edits {
@@ -151,7 +152,7 @@ impl Runner {
         });
         loop {
             tokio::select! {
-                // Cancel-safe: the proposal is polled again, and calls stay in their set.
+                // Cancel-safe: the proposal future is polled again, and pending calls stay in `self.calls`.
                 is_written = &mut written => {
                     self.fresh.extend(started.into_iter().filter(|_| is_written));
                     return is_written;
@@ -161,7 +162,7 @@ impl Runner {
         }
     }
 
-    /// Forgets the first results, which have been recorded.
+    /// Drops the first `count` results, which have been recorded, and schedules the next call of steps that still wait.
     fn release(&mut self, count: usize) {
         for finished in self.finished.drain(..count) {
             let token = &finished.resource.token;
@@ -175,7 +176,8 @@ impl Runner {
         }
     }
 
-    /// Makes the calls of all steps that are due. While a phase stops, only creations finish, so that nothing is left unrecorded.
+    /// Starts the calls of all steps that are due. While a phase is stopping, only creations continue, so that no
+    /// resource is left unrecorded.
     fn call(
         &mut self,
         stack: &Arc<Stack>,
@@ -215,7 +217,7 @@ impl Runner {
 
     async fn wait(&mut self) {
         tokio::select! {
-            // Cancel-safe: calls stay in their set.
+            // Cancel-safe: pending calls stay in `self.calls`.
             Some(finished) = self.calls.next() => self.finished.push(finished),
             () = sleep(TICK) => {}
         }

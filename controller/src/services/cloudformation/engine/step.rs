@@ -1,4 +1,4 @@
-//! One call of a resource's type, and the edits that record its result.
+//! Makes one call to the implementation of a resource type, and produces the edits that record its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use super::super::data_key::DataKey;
 use super::plan::{Planner, is_rollback};
 use crate::client::{Caller, Client};
 
-/// A step that still waits or is still retried after this time fails. Types have shorter limits of their own.
+/// A step that is still waiting or retrying after this time fails. Resource types have their own, shorter limits.
 const STEP_LIMIT: Duration = Duration::from_secs(4 * 3600);
-/// Shorter values are not hidden in messages, where they would match ordinary words.
+/// The minimum length of a secret that is redacted from messages. Shorter values would match ordinary words.
 const SECRET_BYTES: usize = 4;
 
-/// A call to make.
+/// A pending call for one step of a resource.
 pub(super) struct Call {
     pub(super) client: Client,
     pub(super) caller: Result<Caller, Failure>,
@@ -38,29 +38,29 @@ pub(super) struct Call {
     pub(super) elapsed: Duration,
 }
 
-/// A call that was made.
+/// The result of a call for one step of a resource.
 pub(super) struct Finished {
-    /// The resource as it was before.
+    /// The resource before the call.
     pub(super) resource: Arc<Resource>,
-    /// What the call has made of its step and its physical resource.
+    /// The resource's step after the call. `physical` is its physical resource after the call.
     step: Step,
     physical: Option<Physical>,
     result: Next,
     elapsed: Duration,
 }
 
-/// What follows a call.
+/// The action that follows a call.
 enum Next {
-    /// The next stage, at once.
+    /// Continue with the next stage at once.
     Proceed,
-    /// The same stage, later. Without a reason after a transient failure.
+    /// Repeat this stage later. Holds the reason for waiting, or `None` after a transient failure.
     Wait(Option<String>),
-    /// Nothing. The text is the type's note.
+    /// The step is complete. Holds an optional note from the resource type.
     Done(Option<String>),
     Fail(String),
 }
 
-/// What a call changes as it goes.
+/// The mutable state of a call in progress.
 struct Work {
     stage: Stage,
     physical: resource::Physical,
@@ -113,7 +113,8 @@ impl Call {
         }
     }
 
-    /// Stored properties with their dynamic references resolved. Unless that `is_required`, those that fail are left as they are.
+    /// Decrypts stored properties and resolves their dynamic references. If that fails permanently and `is_required` is
+    /// false, returns them unresolved.
     async fn properties(
         &self,
         account: &Account,
@@ -170,7 +171,7 @@ impl Call {
             replaces: replaces.as_ref(),
             elapsed: self.elapsed,
             update_policy: node.and_then(|node| node.update_policy.as_ref()),
-            // Only what a rollback would not delete.
+            // Import only resources that a rollback would not delete.
             may_import: self.operation.may_import
                 && resource.deletion_policy == Policy::Retain
                 && !self.operation.retains_except_on_create,
@@ -210,12 +211,13 @@ async fn advance(
 // === impl Finished ===
 
 impl Finished {
-    /// The age of the step, if it waits.
+    /// Returns the age of the step if it is waiting, otherwise `None`.
     pub(super) fn waited(&self) -> Option<Duration> {
         matches!(self.result, Next::Wait(_)).then_some(self.elapsed)
     }
 
-    /// Adds the edits, unless an earlier write whose outcome was unknown has made them.
+    /// Adds the edits that record this result, unless an earlier write with an unknown outcome has already applied
+    /// them.
     pub(super) fn record(&self, planner: &mut Planner<'_>) {
         let (stack, old) = (planner.stack, &self.resource);
         let current = if old.retired.is_some() {

@@ -1,5 +1,5 @@
-//! The metrics that ECS has of all services and clusters. Source of names, dimensions and units: ECS developer guide, "Amazon ECS
-//! CloudWatch metrics".
+//! The `AWS/ECS` metrics of all services and clusters. Source of names, dimensions and units: ECS developer guide,
+//! "Amazon ECS CloudWatch metrics".
 
 use berth_model::cloudwatch::metric::Stats;
 use berth_model::ecs::cluster::Cluster;
@@ -12,7 +12,7 @@ use super::usage::{Minute, Part, Tally, together};
 
 const ECS: &str = "AWS/ECS";
 
-/// What tasks reserve and use, by the name of its metric.
+/// The utilisation metrics, each with the function that selects its resource from a task's tally.
 const KINDS: [(&str, Part); 2] =
     [("CPUUtilization", |tally| tally.cpu), ("MemoryUtilization", |tally| tally.memory)];
 
@@ -35,7 +35,7 @@ impl Points {
         for (utilization, share) in &KINDS {
             let percents = tasks.iter().filter_map(|tally| share(tally).percent());
             let stats = percents.map(|percent| Stats::of(percent, 1.0)).reduce(Stats::and);
-            // The mean of a service is that of all that its tasks reserve together.
+            // A service's average is the total usage of its tasks divided by their total reservation.
             if let Some((stats, percent)) = stats.zip(together(tasks, *share).percent()) {
                 let stats = Stats { sum: percent * stats.count, ..stats };
                 self.add(metric((ECS, &dimensions), utilization), "Percent", stats);
@@ -43,7 +43,7 @@ impl Points {
         }
     }
 
-    /// What tasks reserve and use of the instances of a cluster.
+    /// Adds a cluster's utilisation and reservation metrics, as percentages of the capacity of its connected instances.
     fn of_instances(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
         let instances = || view.instances_in(&cluster.name).filter(|instance| instance.connected);
         let sum = |part: fn(&ContainerInstance) -> u32| -> f64 {

@@ -22,7 +22,7 @@ impl Points {
         }
     }
 
-    /// One sample for each machine, as EC2 aggregates them.
+    /// Adds a group's utilisation metrics, with one sample for each machine, as EC2 aggregates them.
     fn use_of_group(&mut self, view: &State, group: &Group, ended: &Minute) {
         let machines = view.asg().machines_of(&group.name);
         let used: Vec<[f64; 2]> =

@@ -1,5 +1,6 @@
-//! The metrics of Container Insights, of clusters that have it. Source of names, dimensions and units: CloudWatch user guide, "Amazon ECS
-//! Container Insights metrics"; "enhanced" adds those of single tasks, containers and instances.
+//! The Container Insights metrics of clusters that enable it. The "enhanced" setting adds metrics for individual tasks,
+//! containers and instances. Source of names, dimensions and units: CloudWatch user guide, "Amazon ECS Container
+//! Insights metrics".
 
 use std::collections::BTreeMap;
 
@@ -19,27 +20,27 @@ use crate::store::metrics::key::TASK;
 
 const INSIGHTS: &str = "ECS/ContainerInsights";
 
-/// What tasks and containers reserve and use, and its unit: `CpuReserved`, `ContainerCpuUtilization`.
+/// For each resource: its word in metric names (`CpuReserved`, `ContainerCpuUtilization`), its unit, and its selector.
 const KINDS: [(&str, &str, Part); 2] =
     [("Cpu", "None", |tally| tally.cpu), ("Memory", "Megabytes", |tally| tally.memory)];
 
 type OfHost = fn(&HostSample) -> f64;
 
-/// How full hosts are.
+/// The host utilisation metrics, each with the function that reads it from a sample.
 const OF_HOSTS: [(&str, OfHost); 3] = [
     ("instance_cpu_utilization", |host| host.cpu),
     ("instance_memory_utilization", |host| host.memory),
     ("instance_filesystem_utilization", |host| host.disk),
 ];
 
-/// What has metrics of its own, by its value of a dimension.
+/// The tallies of tasks or containers, grouped by the value of a metric dimension.
 type By<'a> = BTreeMap<&'a str, Vec<&'a Tally>>;
 
 fn number(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Which Container Insights a cluster has: "enabled", "enhanced" or none.
+/// Returns a cluster's `containerInsights` setting, such as "enabled" or "enhanced", or "" if it is unset.
 fn setting(cluster: &Cluster) -> &str {
     let is_it = |setting: &&ClusterSetting| setting.name() == ClusterSettingName::ContainerInsights;
     cluster.spec.settings.iter().find(is_it).map_or("", ClusterSetting::value)
@@ -129,7 +130,8 @@ impl Points {
         }
     }
 
-    /// What tasks or containers together reserve, use and move. Their metrics begin with a word.
+    /// Adds the total reservation, usage and I/O metrics of tasks or containers. `word` is the prefix of the metric
+    /// names.
     fn consumption(&mut self, place: Place<'_>, word: &str, tallies: &[&Tally]) {
         if tallies.is_empty() {
             return;
@@ -144,7 +146,7 @@ impl Points {
         }
     }
 
-    /// What nobody asks of single containers.
+    /// Adds the metrics that exist only for whole tasks: restarts and ephemeral storage.
     fn of_whole_tasks(&mut self, place: Place<'_>, tasks: &[&Tally]) {
         if !tasks.is_empty() {
             self.count(place, "RestartCount", tasks.iter().map(|tally| f64::from(tally.restarts)).sum());
@@ -157,7 +159,7 @@ impl Points {
         }
     }
 
-    /// The containers of a service, of all its tasks together.
+    /// Adds metrics for each container name of a service, aggregated over all its tasks.
     fn of_containers(&mut self, service: &[(&'static str, String)], tasks: &[&Tally]) {
         for (name, containers) in containers(tasks) {
             let dimensions = [service, &[("ContainerName", name.to_owned())]].concat();
@@ -166,7 +168,7 @@ impl Points {
         }
     }
 
-    /// One task, and each of its containers.
+    /// Adds the utilisation metrics of one task and of each of its containers.
     fn of_task(&mut self, cluster: &Cluster, id: TaskId, tally: &Tally) {
         let family = ("TaskDefinitionFamily", tally.family.clone());
         let own = [of_cluster(cluster).as_slice(), &[family, (TASK, id.to_string())]].concat();
@@ -185,7 +187,7 @@ impl Points {
         }
     }
 
-    /// How full the hosts of a cluster are, and each of them.
+    /// Adds the aggregate host metrics of a cluster and, if `is_enhanced`, those of each host.
     fn of_hosts(&mut self, view: &State, cluster: &Cluster, ended: &Minute, is_enhanced: bool) {
         let own = of_cluster(cluster);
         let mut all: BTreeMap<&str, (&str, Stats)> = BTreeMap::new();

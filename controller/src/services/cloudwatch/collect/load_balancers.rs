@@ -1,6 +1,7 @@
-//! The metrics of load balancers, from the sums of the proxies' counters. The lists of a report are sorted by ARN.
+//! Computes load balancer metrics by summing the proxies' counters. The lists in a proxy's report are sorted by ARN.
 //!
-//! Source of names and dimensions: ELB user guide, "CloudWatch metrics for your Application Load Balancer", and the same for network ones.
+//! Source of names and dimensions: ELB user guide, "CloudWatch metrics for your Application Load Balancer", and the
+//! corresponding page for Network Load Balancers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +19,20 @@ const APPLICATION: &str = "AWS/ApplicationELB";
 const NETWORK: &str = "AWS/NetworkELB";
 const CLASSIC: &str = "AWS/ELB";
 
-/// What each proxy had counted a minute ago, by its id and an ARN.
+/// Each proxy's counters at the end of the previous minute, by proxy id and ARN.
 #[derive(Default)]
 pub(super) struct Counted {
-    /// Who was heard. What is new at one of them began at zero.
+    /// The proxies that have already reported. A counter that newly appears on one of them started at zero.
     proxies: BTreeSet<String>,
     groups: BTreeMap<(String, String), traffic::TargetGroupReport>,
     faults: BTreeMap<(String, String), BTreeMap<u32, u64>>,
 }
 
-/// What became of requests in a minute.
+/// The request counts, response statuses and latencies of one minute.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Answers {
     pub(super) requests: u64,
-    /// By the first digit of the status, less one.
+    /// The number of responses in each status class, from 1xx to 5xx.
     statuses: [u64; 5],
     unreachable: u64,
     latencies: Spread,
@@ -46,7 +47,7 @@ pub(super) const fn number(count: u64) -> f64 {
 // === impl Counted ===
 
 impl Counted {
-    /// The metrics of a region.
+    /// Adds a region's load balancer and Service Connect metrics to `points`.
     pub(super) fn tell(&mut self, points: &mut Points, view: &State, reports: &[traffic::Report]) {
         let here: Vec<_> = reports.iter().filter(|report| report.region == view.scope().region).collect();
         let mut balancers: BTreeMap<String, (&LoadBalancer, Answers)> = BTreeMap::new();
@@ -110,7 +111,7 @@ impl Counted {
         self.tell_connected(points, view, &here);
     }
 
-    /// The metrics of a Classic Load Balancer, which have names of their own and cover all its listeners.
+    /// Adds the metrics of a Classic Load Balancer, which use different names and cover all its listeners.
     fn tell_classic(
         &mut self,
         points: &mut Points,
@@ -145,7 +146,8 @@ impl Counted {
             .for_each(|(name, count)| points.count(place, name, number(*count)));
     }
 
-    /// Those that are heard for the first time count from now on: nobody knows when they had what they have.
+    /// Records the counters of newly seen proxies as their baseline, because it is unknown when their earlier requests
+    /// happened.
     pub(super) fn meet(&mut self, reports: &[traffic::Report]) {
         for report in reports {
             if !self.proxies.insert(report.proxy_id.clone()) {
@@ -163,7 +165,7 @@ impl Counted {
         }
     }
 
-    /// Who is not there any more is forgotten.
+    /// Drops the counters of proxies that are not in `reports`.
     pub(super) fn retain(&mut self, reports: &[traffic::Report]) {
         let is_there = |proxy: &str| reports.iter().any(|report| report.proxy_id == proxy);
         self.proxies.retain(|proxy| is_there(proxy));
@@ -171,13 +173,13 @@ impl Counted {
         self.faults.retain(|(proxy, _), _| is_there(proxy));
     }
 
-    /// What became of the requests of a group since the last time.
+    /// Returns a target group's request statistics since the previous call, summed over all proxies.
     pub(super) fn all_since(&mut self, reports: &[&traffic::Report], arn: &str) -> Answers {
         let answers = reports.iter().map(|report| self.since(report, arn));
         answers.reduce(Answers::and).unwrap_or_default()
     }
 
-    /// What a proxy has counted of a group since the last time.
+    /// Returns one proxy's request statistics for a target group since the previous call, and updates the baseline.
     fn since(&mut self, report: &traffic::Report, arn: &str) -> Answers {
         let Ok(at) = report.target_groups.binary_search_by(|told| told.arn.as_str().cmp(arn)) else {
             return Answers::default();
@@ -207,7 +209,7 @@ fn faults(told: &traffic::LoadBalancerReport) -> BTreeMap<u32, u64> {
     told.faults.iter().map(|(status, count)| (*status, *count)).collect()
 }
 
-/// A load balancer as a dimension.
+/// Returns the `LoadBalancer` metric dimension for a load balancer ARN.
 fn named(arn: &str) -> (&'static str, String) {
     ("LoadBalancer", arn.split_once("loadbalancer/").map_or("", |(_, own)| own).to_owned())
 }
@@ -255,7 +257,7 @@ impl Answers {
         }
     }
 
-    /// How long targets took to begin to answer, in seconds.
+    /// Returns the statistics of the time until targets began to respond, in seconds.
     pub(super) fn times(&self) -> Stats {
         self.latencies.stats(number(self.latency_us) / 1e6)
     }
@@ -264,7 +266,8 @@ impl Answers {
 // === impl Points ===
 
 impl Points {
-    /// What there was none of is not told, as ELB has it, but for requests.
+    /// Adds request, status and latency metrics. As in ELB, metrics with a count of zero are omitted, except
+    /// `RequestCount`.
     fn answers(&mut self, place: Place<'_>, answers: &Answers) {
         self.count(place, "RequestCount", number(answers.requests));
         self.statuses(place, answers);

@@ -1,9 +1,9 @@
-//! The minutes of metrics that come of one look at a region.
+//! A builder for the metric data points of one minute.
 
 use berth_model::cloudwatch::metric::{Metric, Stats};
 use berth_proto::peer::v1 as peer;
 
-/// Minutes of the metrics of a region.
+/// The data points of one minute. New points are added for `region`.
 #[derive(Default)]
 pub(super) struct Points {
     pub(super) region: String,
@@ -11,7 +11,7 @@ pub(super) struct Points {
     pub(super) all: Vec<peer::MetricPoint>,
 }
 
-/// A namespace, and dimensions.
+/// The namespace and dimensions of a metric.
 pub(super) type Place<'a> = (&'a str, &'a [(&'static str, String)]);
 
 pub(super) fn metric((namespace, dimensions): Place<'_>, name: &str) -> Metric {

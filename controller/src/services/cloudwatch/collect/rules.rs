@@ -9,10 +9,10 @@ use berth_model::state::Installation;
 use super::load_balancers::number;
 use super::points::Points;
 
-/// For each region and rule: its deliveries that have ended, and those of them that failed or were dropped.
+/// For each region and rule: the number of finished deliveries, and how many of them failed or were dropped.
 type Counts = BTreeMap<(String, RuleKey), [u64; 2]>;
 
-/// The counts at the end of the last minute, or when this leader first looked.
+/// The delivery counts at the end of the last minute, or at this leader's first sample.
 #[derive(Default)]
 pub(super) struct Invocations(Option<Counts>);
 
@@ -23,7 +23,8 @@ impl Invocations {
         self.0.get_or_insert_with(|| counts(view));
     }
 
-    /// Adds what is new. As on AWS, a minute without invocations has no data point.
+    /// Adds the invocation metrics since the previous minute. As on AWS, a minute without invocations has no data
+    /// point.
     pub(super) fn tell(&mut self, points: &mut Points, view: &Installation) {
         let (before, now) = (self.0.take().unwrap_or_default(), counts(view));
         for (key, totals) in &now {

@@ -1,7 +1,8 @@
-//! The metrics of ports that are reached by name, of what proxies have counted.
+//! Computes Service Connect metrics from the proxies' counters.
 //!
-//! Source of names and dimensions: ECS developer guide, "Amazon ECS CloudWatch metrics", those of Service Connect. There a client's proxy tells of
-//! its targets, and the one of a target of its clients. Here one proxy is both.
+//! Source of names and dimensions: ECS developer guide, "Amazon ECS CloudWatch metrics", for Service Connect. On AWS
+//! the client's proxy reports outbound metrics and the target's proxy reports inbound ones. In Berth one proxy has both
+//! roles.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use super::points::{Points, metric};
 
 const ECS: &str = "AWS/ECS";
 
-/// What is known by a name, whichever services have it.
+/// The totals of one discovery name, over all services that use it.
 #[derive(Default)]
 struct Named {
     answers: Answers,

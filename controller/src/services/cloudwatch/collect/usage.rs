@@ -1,4 +1,4 @@
-//! What tasks and hosts use in a minute that is being looked at.
+//! Accumulates the resource usage of tasks and hosts during the current minute.
 
 use std::collections::BTreeMap;
 
@@ -11,53 +11,53 @@ use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSampl
 
 use crate::samples::{Samples, reserved_as, whole};
 
-/// What tasks move, in bytes a second.
+/// The names of the network and storage throughput metrics, in bytes per second.
 pub(super) const FLOWS: [&str; 4] =
     ["NetworkRxBytes", "NetworkTxBytes", "StorageReadBytes", "StorageWriteBytes"];
 
-/// A minute that is being looked at.
+/// The usage samples collected during one minute.
 #[derive(Default)]
 pub(super) struct Minute {
     pub(super) number: u32,
-    /// By region. Tasks that no service wants are of one without a name.
+    /// The tallies of tasks, by region and service. Tasks without a service are under an empty service name.
     services: BTreeMap<(String, ServiceKey), BTreeMap<TaskId, Tally>>,
     hosts: BTreeMap<InstanceId, HostSample>,
     /// The number of samples of each host, and the sums of their CPU and memory percentages.
     host_sums: BTreeMap<InstanceId, [f64; 3]>,
-    /// How often containers had been started again when this minute began, or when they were seen first.
+    /// The restart count of each container at the start of this minute, or when it was first sampled.
     restarts: Restarts,
 }
 
 type Restarts = BTreeMap<(TaskId, String), u32>;
 
-/// What a task or a container reserves, uses and moves, over several looks.
+/// The reservation, usage and throughput of a task or a container, summed over several samples.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     pub(super) family: String,
     looks: f64,
     pub(super) cpu: Share,
     pub(super) memory: Share,
-    /// Of ephemeral storage, in MiB.
+    /// Ephemeral storage, in MiB.
     pub(super) disk: Share,
     flows: [f64; FLOWS.len()],
-    /// How often its containers were started again in this minute.
+    /// The number of container restarts in this minute.
     pub(super) restarts: u32,
-    /// The same since it exists.
+    /// The number of restarts since the container was created.
     all_restarts: u32,
     pub(super) containers: BTreeMap<String, Tally>,
 }
 
-/// Over several looks.
+/// The reserved and used amounts of one resource. In a `Tally` they are summed over its samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Share {
     pub(super) reserved: f64,
     pub(super) used: f64,
 }
 
-/// One of the shares of a tally.
+/// Selects one resource, such as CPU or memory, from a tally.
 pub(super) type Part = fn(&Tally) -> Share;
 
-/// What several tasks reserve and use at a time.
+/// Returns the sum of the tasks' average reservation and usage of one resource.
 pub(super) fn together(tasks: &[&Tally], share: Part) -> Share {
     tasks.iter().fold(Share::default(), |all, tally| {
         let own = share(tally);
@@ -65,7 +65,7 @@ pub(super) fn together(tasks: &[&Tally], share: Part) -> Share {
     })
 }
 
-/// What several tasks move, in bytes a second, one of [`FLOWS`].
+/// Returns the sum of the tasks' average throughput in bytes per second, for the metric at index `at` of [`FLOWS`].
 pub(super) fn flow(tasks: &[&Tally], at: usize) -> f64 {
     tasks.iter().map(|tally| tally.flows[at] / tally.looks).sum()
 }
@@ -73,7 +73,7 @@ pub(super) fn flow(tasks: &[&Tally], at: usize) -> f64 {
 // === impl Minute ===
 
 impl Minute {
-    /// The one after this.
+    /// Starts minute `number`, carrying over the containers' restart counts.
     pub(super) fn next(&self, number: u32) -> Self {
         let containers = self.services.values().flatten().flat_map(|(id, tally)| {
             tally.containers.iter().map(|(name, container)| ((*id, name.clone()), container.all_restarts))
@@ -97,13 +97,13 @@ impl Minute {
         }
     }
 
-    /// What the tasks of a service used.
+    /// Returns the tallies of a service's tasks.
     pub(super) fn of_service(&self, region: &str, key: &ServiceKey) -> Vec<&Tally> {
         let tasks = self.services.get(&(region.to_owned(), key.clone()));
         tasks.into_iter().flat_map(BTreeMap::values).collect()
     }
 
-    /// What the tasks of a cluster used.
+    /// Returns the tallies of a cluster's tasks.
     pub(super) fn of_cluster(
         &self,
         region: &str,
@@ -120,7 +120,7 @@ impl Minute {
         self.host_sums.get(&instance).map(|[count, cpu, memory]| [cpu / count, memory / count])
     }
 
-    /// How full a host was, if anybody said it.
+    /// Returns a host's latest usage sample in this minute, if there is one.
     pub(super) fn of_host(&self, instance: InstanceId) -> Option<&HostSample> {
         self.hosts.get(&instance)
     }
@@ -135,7 +135,7 @@ impl Tally {
         }
         self.add((task.held.cpu_units, task.held.memory_mib), &whole(sample));
         if let Some(bytes) = sample.disk_bytes {
-            // It is seldom looked at: the newest counts for all of them.
+            // Disk usage is measured rarely, so the latest value stands for all samples of the minute.
             let latest = |mib: f64| mib * self.looks;
             self.disk = Share { reserved: latest(task.held.disk_mib.into()), used: latest(mib(bytes)) };
         }
@@ -144,7 +144,7 @@ impl Tally {
             let own =
                 facts.and_then(|facts| facts.containers.iter().find(|container| container.name == *name));
             let reserved = |part: fn(&ContainerFacts) -> u32, all: u32| {
-                // Who reserves nothing has what the task has.
+                // A container without a reservation is measured against the task's reservation.
                 own.map(part).filter(|reserved| *reserved > 0).unwrap_or(all)
             };
             let container = self.containers.entry(name.clone()).or_default();
@@ -195,7 +195,7 @@ impl Share {
         self.used += used;
     }
 
-    /// None where nothing is reserved.
+    /// Returns usage as a percentage of the reservation, or `None` if nothing is reserved.
     pub(super) fn percent(self) -> Option<f64> {
         (self.reserved > 0.0).then(|| 100.0 * self.used / self.reserved)
     }

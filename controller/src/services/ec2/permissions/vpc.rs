@@ -1,4 +1,4 @@
-//! What each operation on VPCs and their resources needs of its caller.
+//! The IAM permissions that each operation on VPCs and their resources requires.
 
 use berth_model::ec2::vpc::{
     Acl, Address, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Subnet, Vpc,
@@ -24,7 +24,7 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeVpcEndpoints",
         "DescribeVpcEndpointServices",
         "DescribePrefixLists",
-        // It changes nothing.
+        // This operation has no effect in Berth, so it needs no resource.
         "DisassociateAddress",
     ]);
     vpcs(operations);
@@ -34,7 +34,7 @@ pub(super) fn declare(operations: &mut Operations) {
     endpoints(operations);
 }
 
-/// A resource by its type and id, with its tags.
+/// Returns the IAM resource with this type and id, including its tags.
 pub(super) fn resource(kind: &str, id: &str, view: &State) -> Resource {
     let tags = view.vpcs().resource(id).into_iter().flat_map(|resource| &resource.tags);
     Resource::new(arn("ec2", format_args!("{kind}/{id}"), view)).tags(tags)
@@ -169,7 +169,7 @@ fn on<T: Kind>(id: &str, needs: &mut Needs<'_>) {
     needs.on(resource(T::TYPE, id, needs.view));
 }
 
-/// The id in the ARN is `*` if no record matches.
+/// Authorises the operation on the record that matches `is_meant`. The id in the ARN is `*` if no record matches.
 fn on_match<T: Kind>(is_meant: impl Fn(&T) -> bool, needs: &mut Needs<'_>) {
     let view = needs.view;
     on::<T>(view.vpcs().all::<T>().find(|(_, spec)| is_meant(spec)).map_or("*", |(id, _)| id), needs);
@@ -180,7 +180,7 @@ fn new<T: Kind>(tags: &[pb::TagSpecification], needs: &mut Needs<'_>) {
     on::<T>("*", needs);
 }
 
-/// The route table of an association, and its subnet if it has one.
+/// Authorises the operation on the route table of an association, and on its subnet if it has one.
 fn association(id: &str, needs: &mut Needs<'_>) {
     let view = needs.view;
     let of_subnets = view.vpcs().all::<Subnet>().filter_map(|(id, it)| Some((Some(id), it.table.as_ref()?)));

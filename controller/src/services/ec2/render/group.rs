@@ -1,4 +1,4 @@
-//! Security groups and their rules as messages.
+//! Renders security groups and their rules as API messages.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 
 use super::{arn, tags, text};
 
-/// All ports, types or codes, as EC2 writes it.
+/// EC2's value for all ports, ICMP types or ICMP codes.
 const EVERY: i32 = -1;
 
 pub(crate) fn all(view: &State) -> Vec<pb::SecurityGroup> {
@@ -27,7 +27,7 @@ pub(crate) fn all(view: &State) -> Vec<pb::SecurityGroup> {
     groups(view).map(group).collect()
 }
 
-/// The rules of all groups.
+/// Returns the rules of all security groups.
 pub(crate) fn rules(view: &State) -> Vec<pb::SecurityGroupRule> {
     let mut rules = Vec::new();
     for group in groups(view) {
@@ -68,13 +68,13 @@ pub(crate) fn rule(
     message
 }
 
-/// With the default group, also while it has no record.
+/// Returns all security groups, including the default group even if it has not been stored yet.
 fn groups(view: &State) -> impl Iterator<Item = Cow<'_, SecurityGroup>> {
     let unstored = view.group_or_default(DEFAULT_GROUP).filter(|group| matches!(group, Cow::Owned(_)));
     view.security_groups().map(Cow::Borrowed).chain(unstored)
 }
 
-/// The ports, or the ICMP type and code.
+/// Returns a rule's port range, or its ICMP type and code.
 fn numbers(rule: &Rule) -> Option<(i32, i32)> {
     match (rule.protocol, rule.icmp) {
         (Protocol::Icmp, Some(icmp)) => Some((icmp.kind.into(), icmp.code.map_or(EVERY, i32::from))),
@@ -87,7 +87,7 @@ fn description(rule: &Rule) -> Option<String> {
     text(&rule.description).filter(|text| !text.is_empty())
 }
 
-/// Rules of the same protocol and ports are one permission.
+/// Groups rules with the same protocol and ports into one `IpPermission`.
 fn permissions(rules: &[Rule], view: &State) -> Vec<pb::IpPermission> {
     let mut permissions: Vec<pb::IpPermission> = Vec::new();
     for rule in rules {

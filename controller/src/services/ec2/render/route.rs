@@ -1,4 +1,4 @@
-//! Route tables, gateways and elastic IP addresses as messages.
+//! Renders route tables, gateways and elastic IP addresses as API messages.
 
 use std::collections::BTreeMap;
 
@@ -127,7 +127,7 @@ fn route(route: &Route, vpc_id: &str, view: &State) -> pb::Route {
     message
 }
 
-/// An active route without a destination.
+/// Returns an active route through `gateway`, with the destination left unset.
 fn through(gateway: &str) -> pb::Route {
     let is_nat = gateway.starts_with("nat-");
     pb::Route {

@@ -1,4 +1,4 @@
-//! Zones, VPCs, subnets and network ACLs as messages.
+//! Renders zones, VPCs, subnets and network ACLs as API messages.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use berth_proto::ec2::v1 as pb;
 
 use super::{arn, tags, text};
 
-/// AWS reserves so many addresses of each subnet.
+/// The number of addresses that AWS reserves in each subnet.
 const RESERVED_ADDRESSES: u64 = 5;
 
 pub(crate) fn zone(letter: char, catalog: &Catalog<'_>) -> pb::AvailabilityZone {
@@ -30,7 +30,7 @@ pub(crate) fn zone(letter: char, catalog: &Catalog<'_>) -> pb::AvailabilityZone 
     }
 }
 
-/// The CIDR blocks of a VPC with their association ids. `range` is that of the default VPC.
+/// Returns the CIDR blocks of a VPC with their association ids. `range` is the CIDR block of the default VPC.
 pub(crate) fn cidrs(vpc: &Vpc, view: &State, range: Cidr) -> Vec<(String, Cidr)> {
     if vpc.cidrs.is_empty() { vec![(default_id("vpc-cidr-assoc", view), range)] } else { vpc.cidrs.clone() }
 }
@@ -80,7 +80,7 @@ pub(crate) fn subnet(
     tasks: u64,
 ) -> pb::Subnet {
     let (spec, view) = (&subnet.spec, catalog.view);
-    // Hosts have blocks of the default VPC's range, whatever their zone.
+    // A default subnet reports the default VPC's whole range, because hosts get blocks of it regardless of their zone.
     let cidr = spec.cidr.unwrap_or(range);
     let free = cidr.len().saturating_sub(RESERVED_ADDRESSES + tasks);
     let zone_id = catalog.zones.letter_of(&spec.zone).map(|letter| zone::id(letter, &view.scope().region));
@@ -140,7 +140,7 @@ pub(crate) fn acls(all: &[Resource<Acl>], catalog: &Catalog<'_>) -> Vec<pb::Netw
     all.iter().map(acl).collect()
 }
 
-/// The one set that all VPCs have.
+/// Returns the single DHCP options set that all VPCs share.
 pub(crate) fn dhcp_options(view: &State) -> pb::DhcpOptions {
     let values = vec![pb::AttributeValue { value: text("AmazonProvidedDNS") }];
     pb::DhcpOptions {

@@ -1,4 +1,4 @@
-//! Applies the filters of a request, within a budget of work.
+//! Applies the filters of a request, with a limit on the total matching work.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,11 +9,11 @@ use berth_proto::ec2::v1 as pb;
 
 use super::Listed;
 
-/// The steps that the filters of one request may take, each about the comparison of one byte. A request that needs more is
-/// rejected before the filter that would exceed them runs.
+/// The maximum number of steps for the filters of one request, where a step is about one byte comparison. A request
+/// that needs more is rejected before the filter that would exceed the budget runs.
 const BUDGET: usize = 100_000_000;
 
-/// The steps to fetch a field or to start a match.
+/// The cost, in steps, of fetching a field or starting a match.
 const OVERHEAD: usize = 100;
 
 /// The values of one filter.
@@ -22,7 +22,7 @@ struct Values<'a> {
     patterns: Vec<&'a str>,
 }
 
-/// Retains what matches all filters.
+/// Retains the items that match all filters.
 pub(super) fn retain<T: Listed>(all: &mut Vec<T>, filters: &[pb::Filter]) -> Result<(), ApiError> {
     let mut spent: usize = 0;
     for filter in filters {
@@ -39,7 +39,7 @@ pub(super) fn retain<T: Listed>(all: &mut Vec<T>, filters: &[pb::Filter]) -> Res
     Ok(())
 }
 
-/// What a filter compares with its values.
+/// Returns the fields of an item that the named filter is compared with.
 fn fields<'a>(one: &'a impl Listed, filter: &str) -> Vec<Cow<'a, str>> {
     if let Some(numbers) = one.numbers(filter) {
         return numbers.iter().map(|number| number.to_string().into()).collect();

@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 
 use super::{Listed, text_of};
 
-/// The same filters, where those on zones accept both names of a zone.
+/// Returns a copy of `filters` in which zone filters match both a zone's own name and its EC2 name.
 pub(crate) fn with_zone_names(filters: &[pb::Filter], zones: &Zones) -> Vec<pb::Filter> {
     let mut filters = filters.to_vec();
     for filter in &mut filters {
@@ -23,7 +23,7 @@ pub(crate) fn with_zone_names(filters: &[pb::Filter], zones: &Zones) -> Vec<pb::
     filters
 }
 
-/// The values that a member has in the items of a list.
+/// Returns the non-empty values of one field over all `items`.
 fn each<'a, T>(items: &'a [T], value: fn(&'a T) -> &'a str) -> Vec<&'a str> {
     items.iter().map(value).filter(|value| !value.is_empty()).collect()
 }
@@ -180,7 +180,7 @@ impl Listed for pb::DhcpOptions {
     }
 }
 
-/// There are none.
+/// Berth has no VPN gateways, so the list is always empty.
 impl Listed for pb::VpnGateway {
     const MISSING: (Exception, &'static str) =
         (Exception::Ec2(Ec2Error::VpnGatewayNotFound), "vpnGateway ID");

@@ -1,6 +1,7 @@
 //! The pull-through cache: fetches manifests and layers from an upstream registry when they are first pulled.
 //!
-//! A controller fetches each of them once at a time. The download is a task of its own, so it survives a client that gives up.
+//! A controller runs at most one fetch of each at a time. The download runs in a separate task, so it continues if the
+//! client disconnects.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::store::blobs::Stored;
 /// How long a pull waits for the upstream registry before it gets the cached copy of a tag.
 const REFRESH_WAIT: Duration = Duration::from_secs(3);
 
-/// What the cache has of a manifest.
+/// The status of a manifest in the pull-through cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cached {
     Fresh,
@@ -33,7 +34,8 @@ enum Cached {
 // === impl Content ===
 
 impl Content {
-    /// Returns a state that has the manifest, if a cache rule covers the repository.
+    /// Fetches the manifest from upstream if a cache rule covers the repository and it is not fresh. Returns the
+    /// updated view.
     pub(in crate::services::ecr) async fn cache_manifest(
         &self,
         view: RegionView,
@@ -57,7 +59,7 @@ impl Content {
         Ok(tokio::time::timeout(REFRESH_WAIT, fetched).await.ok().and_then(Result::ok).unwrap_or(view))
     }
 
-    /// Returns a state that has the layer, if a cached image refers to it.
+    /// Fetches the layer from upstream if a cached image refers to it and it is missing. Returns the updated view.
     pub(super) async fn cache_layer(
         &self,
         view: RegionView,
@@ -74,7 +76,8 @@ impl Content {
     async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> Cached {
         let Some(repository) = view.ecr().repositories.get(repository) else { return Cached::Missing };
         let Some((digest, image)) = repository.image(reference) else {
-            // A deleted image that a task needs must not depend on the upstream registry.
+            // A deleted image that a task still needs counts as stale, so that pulling it does not depend on the
+            // upstream registry.
             return if repository.find(reference).is_some() { Cached::Stale } else { Cached::Missing };
         };
         if !self
@@ -94,7 +97,7 @@ impl Content {
         if is_stale { Cached::Stale } else { Cached::Fresh }
     }
 
-    /// The size of a layer that has to be fetched.
+    /// Returns the size of a layer if it must be fetched from upstream, otherwise `None`.
     async fn missing_layer(&self, view: &State, repository: &str, digest: &Digest) -> Option<u64> {
         view.ecr().cache_rule(repository)?;
         let layer = view.ecr().repositories.get(repository)?.layers.get(digest)?;
@@ -103,7 +106,7 @@ impl Content {
         (!is_here).then_some(layer.size)
     }
 
-    /// Waits for other fetches with this key, and then runs `fetch` to its end, even if the caller leaves.
+    /// Waits for other fetches with this key, and then runs `fetch` to completion, even if the caller is cancelled.
     async fn once(
         &self,
         key: String,

@@ -1,4 +1,5 @@
-//! What the operations on managed daemons need of their caller: the same as those on services and task definitions.
+//! The IAM permissions that the operations on managed daemons require. They mirror those on services and task
+//! definitions.
 
 use berth_model::core::id::ServiceKey;
 use berth_model::ecs::validate::daemon::definition::as_task_definition;
@@ -35,7 +36,7 @@ pub(super) fn declare(operations: &mut Operations) {
             request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
         );
     });
-    // Omitted fields take their defaults, so the keys are those of a new daemon.
+    // Omitted fields revert to their defaults, so the condition keys are the same as for a new daemon.
     declare!(operations, UpdateDaemonRequest, |request, needs| {
         existing(request.daemon_arn(), needs);
         run(request.daemon_task_definition_arn(), &request.capacity_provider_arns, needs);
@@ -60,12 +61,12 @@ pub(super) fn declare(operations: &mut Operations) {
     });
 }
 
-/// The daemon with this ARN.
+/// Returns the IAM resource of the daemon with this ARN.
 pub(super) fn by_arn(arn: &str, view: &State) -> Resource {
     daemon::key(arn, view).map(|key| daemon_of(&key, view)).unwrap_or_default()
 }
 
-/// The daemon task definition that `family`, `family:revision` or an ARN means.
+/// Returns the IAM resource of the daemon task definition given as `family`, `family:revision` or an ARN.
 pub(super) fn definition(reference: &str, view: &State) -> Resource {
     let Ok(reference) = daemon::definition_reference(reference, view) else { return Resource::any() };
     match (daemon::definition(&reference, view), &reference) {
@@ -92,8 +93,8 @@ fn existing(arn: &str, needs: &mut Needs<'_>) {
     needs.on(by_arn(arn, needs.view));
 }
 
-/// The request runs a daemon task definition on these providers. `ecs:task-definition` is set too, so that a policy
-/// that limits which task definitions may run also applies to daemons.
+/// Adds the permissions to run a daemon task definition on these providers. `ecs:task-definition` is set too, so that a
+/// policy that limits which task definitions may run also applies to daemons.
 fn run(reference: &str, capacity_providers: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let arn = definition(reference, view).arn;
@@ -106,7 +107,7 @@ fn run(reference: &str, capacity_providers: &[String], needs: &mut Needs<'_>) {
     }
 }
 
-/// Deployments or revisions. Each is checked together with its daemon.
+/// Authorises the operation on daemon deployments or revisions. Each is checked together with its daemon.
 fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let both = |arn: &str| {

@@ -1,4 +1,4 @@
-//! What the operations on services, their deployments and their task sets need of their caller.
+//! The IAM permissions that the operations on services, their deployments and their task sets require.
 
 use berth_model::core::id::ServiceKey;
 use berth_model::ecs::task_definition::TaskDefinition;
@@ -74,13 +74,15 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     }
     needs.run_definition(request.task_definition(), None);
     let key = resources::service_key(request.cluster(), request.service(), view);
-    // A task without a policy may scale another service, but not put its own code behind that service's name.
+    // A task whose role has no policy may scale another service, but must not run its own code under that service's
+    // name.
     if let Some(current) = key.and_then(|key| current(&key, view)) {
         needs.confine(Workload::of(&current.definition));
     }
 }
 
-/// Stopping a deployment returns to a revision that the service is running or last ran, so no role is passed.
+/// Declares the permissions of deployment operations. Stopping one rolls back to a revision that the service runs or
+/// last ran, so no role is passed.
 fn deployments(operations: &mut Operations) {
     declare!(operations, DescribeServiceDeploymentsRequest, |request, needs| {
         parts("service-deployment", &request.service_deployment_arns, needs);
@@ -152,7 +154,8 @@ fn express(operations: &mut Operations) {
     );
 }
 
-/// An Express service registers its own task definition, in a family that another service may use.
+/// Requires `ecs:RegisterTaskDefinition` too: an Express service registers a task definition, in a family that another
+/// service may use.
 fn register(service: Option<&ServiceKey>, definition: &pb::TaskDefinition, needs: &mut Needs<'_>) {
     if let Some(ServiceKey { cluster, name }) = service {
         needs.also(
@@ -173,7 +176,7 @@ fn container(primary: &pb::ExpressGatewayContainer) -> pb::ContainerDefinition {
     }
 }
 
-/// The operation's action on the service with this ARN.
+/// Authorises the operation on the Express service with this ARN, and returns the service's key.
 fn express_service(arn: &str, needs: &mut Needs<'_>) -> Option<ServiceKey> {
     let cluster = arn.rsplit('/').nth(1)?;
     let key = resources::service_key(cluster, arn, needs.view)?;
@@ -182,7 +185,7 @@ fn express_service(arn: &str, needs: &mut Needs<'_>) -> Option<ServiceKey> {
     Some(key)
 }
 
-/// Deployments or revisions. Each is checked with its service.
+/// Authorises the operation on service deployments or revisions. Each is checked together with its service.
 fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let service = |arn: &str| {
@@ -194,7 +197,7 @@ fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
     needs.on_each(arns, |arn| service(arn).map(|(service, own)| service.part(own)).unwrap_or_default());
 }
 
-/// Any task set of a service.
+/// Returns the IAM resource that stands for any task set of a service.
 fn task_set(cluster: &str, service: &str, needs: &mut Needs<'_>) -> Resource {
     let view = needs.view;
     needs.in_cluster(cluster);

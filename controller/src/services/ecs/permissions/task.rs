@@ -1,4 +1,4 @@
-//! What the operations on tasks and task definitions need of their caller.
+//! The IAM permissions that the operations on tasks and task definitions require.
 
 use berth_model::ecs::validate::execute_command;
 use berth_model::ecs::view::name;
@@ -67,7 +67,8 @@ fn definitions(operations: &mut Operations) {
         needs.keys("ecs:compute-compatibility", request.requires_compatibilities().map(|it| it.aws_name()));
         register(request, needs);
     });
-    // On AWS these two have no resource. With one, a policy can keep a team to its own families; `*` still matches.
+    // On AWS these two operations have no resource. With one, a policy can restrict a team to its own families; `*`
+    // still matches.
     declare!(
         operations,
         DescribeTaskDefinitionRequest | DeregisterTaskDefinitionRequest,
@@ -81,7 +82,7 @@ fn definitions(operations: &mut Operations) {
     });
 }
 
-/// What a request needs for the workload that it registers.
+/// Adds the permissions to run the task definition that a request registers.
 pub(super) fn register(request: &pb::RegisterTaskDefinitionRequest, needs: &mut Needs<'_>) {
     needs.run(Workload::of(&pb::TaskDefinition {
         task_role_arn: request.task_role_arn.clone(),
@@ -110,7 +111,7 @@ fn run(
     needs.run_definition(definition, overrides);
 }
 
-/// Any resource of a type in a cluster.
+/// Returns the IAM resource that stands for any resource of type `kind` in a cluster.
 fn all_in(kind: &str, cluster: &str, needs: &Needs<'_>) -> Resource {
     let arn = |cluster| Resource::new(resources::arn("ecs", format_args!("{kind}/{cluster}/*"), needs.view));
     name::cluster(Some(cluster), needs.view).map(arn).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Capacity providers as messages.
+//! Renders capacity providers as API messages.
 
 use berth_model::ecs::capacity_provider::CapacityProvider;
 use berth_model::ecs::view::capacity_provider::{group_of, settings};
@@ -8,7 +8,7 @@ use pb::CapacityProviderUpdateStatus;
 
 use super::Tags;
 
-/// A provider that a user created.
+/// Renders a capacity provider that a user created.
 pub(crate) fn made(provider: &CapacityProvider, view: &State, tags: Tags) -> pb::CapacityProvider {
     let spec = provider.spec.to_owned_message();
     let kind = match provider.is_managed_instances() {
@@ -23,7 +23,7 @@ pub(crate) fn made(provider: &CapacityProvider, view: &State, tags: Tags) -> pb:
     }
 }
 
-/// What a provider manages in its Auto Scaling group, as attachments of its cluster.
+/// Returns the cluster attachments for a capacity provider's managed scaling and managed draining.
 pub(super) fn attachments(provider: &CapacityProvider, view: &State) -> Vec<pb::Attachment> {
     let Some(group) = group_of(view, provider).filter(|_| !provider.is_managed_instances()) else {
         return Vec::new();
@@ -42,13 +42,13 @@ pub(super) fn attachments(provider: &CapacityProvider, view: &State) -> Vec<pb::
     kinds.into_iter().filter(|(is_on, _)| *is_on).map(|(_, kind)| attachment(kind)).collect()
 }
 
-/// One that is gone, as it was.
+/// Renders a deleted capacity provider, from its last stored state.
 pub(crate) fn deleted(provider: &CapacityProvider, view: &State) -> pb::CapacityProvider {
     let update_status = Some(CapacityProviderUpdateStatus::DeleteInProgress.into());
     pb::CapacityProvider { update_status, ..made(provider, view, Tags::Shown) }
 }
 
-/// One that every account has.
+/// Renders a built-in capacity provider: `FARGATE` or `FARGATE_SPOT`.
 pub(crate) fn built_in(name: &str, view: &State) -> pb::CapacityProvider {
     let kind = match name {
         "FARGATE" => pb::CapacityProviderType::Fargate,

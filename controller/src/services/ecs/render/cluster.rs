@@ -1,4 +1,4 @@
-//! Clusters as messages.
+//! Renders clusters as API messages.
 
 use berth_model::ecs::cluster::Cluster;
 use berth_model::ecs::container_instance::InstanceStatus;
@@ -13,7 +13,7 @@ use pb::ClusterField;
 use super::capacity_provider::attachments;
 use super::count;
 
-/// Which members are shown beyond those that always are.
+/// The optional fields that a cluster response includes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Include {
     attachments: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Include {
     tags: bool,
 }
 
-/// What is counted of a cluster.
+/// The numbers of instances, tasks and services in a cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Counts {
     instances: usize,
@@ -31,7 +31,7 @@ struct Counts {
     fargate: OfType,
 }
 
-/// The same of what has one launch type.
+/// The numbers of tasks and services of one launch type.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct OfType {
     tasks: Tally,
@@ -39,7 +39,7 @@ struct OfType {
     draining_services: usize,
 }
 
-/// A cluster.
+/// Renders a cluster, with the optional fields in `include`.
 pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::Cluster {
     let counts = Counts::of(cluster, view);
     let mut message = cluster.spec.to_owned_message();
@@ -66,11 +66,11 @@ pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::
 // === impl Include ===
 
 impl Include {
-    /// What is answered to a call that made or changed a cluster.
+    /// The fields in the response to a call that created or changed a cluster.
     pub(crate) const ECHO: Self =
         Self { attachments: true, configurations: true, settings: true, statistics: false, tags: true };
 
-    /// What `include` asks for.
+    /// Creates the selection from a request's `include` list.
     pub(crate) fn new(fields: &[ClusterField]) -> Self {
         Self {
             attachments: fields.contains(&ClusterField::Attachments),
@@ -81,7 +81,7 @@ impl Include {
         }
     }
 
-    /// Takes away what is not shown.
+    /// Clears the fields that were not requested.
     fn cut(self, message: &mut pb::Cluster) {
         if !self.attachments {
             message.attachments.clear();
@@ -116,7 +116,7 @@ impl Counts {
         counts
     }
 
-    /// Whatever runs on registered instances ECS calls EC2.
+    /// Returns the cluster's statistics. ECS counts everything on registered instances as EC2.
     fn statistics(&self) -> Vec<pb::KeyValuePair> {
         let Self { ec2, fargate, .. } = self;
         let pairs = [

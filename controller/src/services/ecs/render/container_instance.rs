@@ -1,4 +1,4 @@
-//! Container instances as messages.
+//! Renders container instances as API messages.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +14,14 @@ use pb::ContainerInstanceField;
 
 use super::count;
 
-/// Which members are shown beyond those that always are.
+/// The optional fields that a container instance response includes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Include {
     health: bool,
     tags: bool,
 }
 
-/// A container instance.
+/// Renders a container instance, with the optional fields in `include`.
 pub(crate) fn instance(
     instance: &ContainerInstance,
     view: &State,
@@ -59,7 +59,7 @@ fn registered(instance: &ContainerInstance) -> Vec<pb::Resource> {
     resources
 }
 
-/// What is left of amounts, and what is taken of ports: so ECS shows them.
+/// Returns `remainingResources`. As in ECS, it lists the free amounts of resources, but the ports that are in use.
 fn remaining(instance: &ContainerInstance, view: &State) -> Vec<pb::Resource> {
     let (capacity, held) = (&instance.capacity, &instance.held);
     let mut resources = vec![
@@ -73,7 +73,7 @@ fn remaining(instance: &ContainerInstance, view: &State) -> Vec<pb::Resource> {
     resources
 }
 
-/// The ids of GPUs; nothing on an instance that has none.
+/// Returns the `GPU` resource with these ids, or `None` if the instance has no GPUs.
 fn gpus(instance: &ContainerInstance, ids: Vec<String>) -> Option<pb::Resource> {
     let has_some = !instance.capacity.gpu_ids.is_empty();
     has_some.then(|| pb::Resource { string_set_value: ids, ..resource("GPU", "STRINGSET") })
@@ -91,7 +91,7 @@ fn ports<const N: usize>(name: &str, sets: [&PortSet; N]) -> pb::Resource {
     }
 }
 
-/// ECS fills every number that is not meant with zero.
+/// Returns an empty resource. As in ECS, the unused numeric fields are zero.
 fn resource(name: &str, kind: &str) -> pb::Resource {
     pb::Resource {
         name: Some(name.to_owned()),
@@ -103,7 +103,7 @@ fn resource(name: &str, kind: &str) -> pb::Resource {
     }
 }
 
-/// Attributes of either writer, by name; an operator's wins.
+/// Returns the agent's and the operator's attributes, sorted by name. The operator's value takes precedence.
 fn attributes(instance: &ContainerInstance) -> Vec<pb::Attribute> {
     let both = instance.attributes.iter().chain(instance.custom_attributes.iter());
     let names: BTreeSet<&str> = both.map(|(name, _)| name).collect();
@@ -149,10 +149,10 @@ fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
 // === impl Include ===
 
 impl Include {
-    /// What is answered to a call that made or changed an instance.
+    /// The fields in the response to a call that registered or changed an instance.
     pub(crate) const ECHO: Self = Self { health: false, tags: true };
 
-    /// What `include` asks for.
+    /// Creates the selection from a request's `include` list.
     pub(crate) fn new(fields: &[ContainerInstanceField]) -> Self {
         Self {
             health: fields.contains(&ContainerInstanceField::ContainerInstanceHealth),

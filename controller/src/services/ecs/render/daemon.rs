@@ -1,4 +1,4 @@
-//! Managed daemons, their task definitions, revisions and deployments as messages.
+//! Renders managed daemons and their task definitions, revisions and deployments as API messages.
 
 use berth_model::core::id::{DeploymentId, TaskDefinitionKey};
 use berth_model::ecs::daemon::Settings;
@@ -15,7 +15,7 @@ use berth_proto::ecs::v1::DaemonDeploymentRollbackMonitorsStatus as Monitor;
 
 use super::{count, text, time};
 
-/// A daemon task definition.
+/// Renders a daemon task definition.
 pub(crate) fn definition(described: &Described<'_>, view: &State) -> pb::DaemonTaskDefinition {
     let named = |key: &TaskDefinitionKey, status: pb::DaemonTaskDefinitionStatus| pb::DaemonTaskDefinition {
         daemon_task_definition_arn: Some(view.scope().task_definition(key)),
@@ -52,7 +52,7 @@ pub(crate) fn definition(described: &Described<'_>, view: &State) -> pb::DaemonT
     }
 }
 
-/// An entry of ListDaemonTaskDefinitions.
+/// Renders an entry of `ListDaemonTaskDefinitions`.
 pub(crate) fn definition_summary(stored: &TaskDefinition, view: &State) -> pb::DaemonTaskDefinitionSummary {
     pb::DaemonTaskDefinitionSummary {
         arn: Some(view.scope().task_definition(&stored.key)),
@@ -63,7 +63,7 @@ pub(crate) fn definition_summary(stored: &TaskDefinition, view: &State) -> pb::D
     }
 }
 
-/// A daemon without its revisions, whose hosts are costly to count.
+/// Renders a daemon without its revisions, because counting their hosts is expensive.
 pub(crate) fn brief(service: &Service, view: &State) -> pb::DaemonDetail {
     let (scope, key) = (view.scope(), &service.key);
     let status = match service.status {
@@ -81,7 +81,7 @@ pub(crate) fn brief(service: &Service, view: &State) -> pb::DaemonDetail {
     }
 }
 
-/// A daemon. The revision that should run comes first, where Terraform looks for it.
+/// Renders a daemon. The target revision comes first, where Terraform expects it.
 pub(crate) fn daemon(service: &Service, view: &State) -> pb::DaemonDetail {
     let scope = view.scope();
     let revisions = service.deployments.iter().map(|deployment| {
@@ -101,7 +101,7 @@ pub(crate) fn daemon(service: &Service, view: &State) -> pb::DaemonDetail {
     pb::DaemonDetail { current_revisions: revisions.collect(), ..brief(service, view) }
 }
 
-/// A daemon revision.
+/// Renders a daemon revision.
 pub(crate) fn revision(service: &Service, revision: &ServiceRevision, view: &State) -> pb::DaemonRevision {
     let (scope, key, spec) = (view.scope(), &service.key, &revision.spec);
     let definition = view.task_definition(&revision.task_definition);
@@ -128,7 +128,7 @@ pub(crate) fn revision(service: &Service, revision: &ServiceRevision, view: &Sta
     }
 }
 
-/// An entry of ListDaemonDeployments.
+/// Renders an entry of `ListDaemonDeployments`.
 pub(crate) fn deployment_summary(
     service: &Service,
     deployment: &ServiceDeployment,
@@ -142,7 +142,7 @@ pub(crate) fn deployment_summary(
     let first_failure = deployment.first_failure.as_ref().filter(|_| deployment.rollback.is_some());
     let reason = match first_failure.filter(|it| !deployment.status_reason.contains(&it.reason)) {
         Some(failure) => Some(format!("{} First failure: {}", deployment.status_reason, failure.reason)),
-        // Without a failed task, the circuit breaker trips only for this reason.
+        // If the circuit breaker tripped although no task failed, the task fits on no host.
         None if deployment.rollback.is_some()
             && deployment.first_failure.is_none()
             && has_tripped(deployment) =>
@@ -168,7 +168,7 @@ pub(crate) fn deployment_summary(
     }
 }
 
-/// A daemon deployment.
+/// Renders a daemon deployment.
 pub(crate) fn deployment(
     service: &Service,
     deployment: &ServiceDeployment,
@@ -262,7 +262,7 @@ fn alarms(deployment: &ServiceDeployment, settings: Option<&Settings>) -> pb::Da
     pb::DaemonDeploymentAlarms { status: Some(status.into()), alarm_names, triggered_alarm_names }
 }
 
-/// Why a deployment failed, if it did.
+/// Returns the reason for a deployment's rollback, or else its status reason.
 fn cause(deployment: &ServiceDeployment) -> &str {
     deployment.rollback.as_ref().map_or(&deployment.status_reason, |rollback| &rollback.reason)
 }

@@ -1,4 +1,4 @@
-//! Services as messages.
+//! Renders services as API messages.
 
 use berth_model::core::arn::uuid;
 use berth_model::core::id::Ids;
@@ -14,14 +14,14 @@ pub(crate) mod task_set;
 pub(crate) use deployment::Counts;
 pub(crate) use task_set::task_set;
 
-/// A service, with the newest of its events first.
+/// Renders a service, with its newest events first.
 pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Service {
     let scope = view.scope();
     let counts = Counts::of(service, view);
     let total = counts.total();
     let mut spec = service.spec.to_owned_message();
     if service.is_of_codedeploy() {
-        // How it is deployed is asked there.
+        // CodeDeploy reports the deployment settings of such a service, so omit them here.
         spec.load_balancers.iter_mut().for_each(|balancer| balancer.advanced_configuration = None);
         spec.deployment_configuration =
             spec.deployment_configuration.map(|own| pb::DeploymentConfiguration {
@@ -41,7 +41,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         pending_count: Some(count(total.pending)),
         steady: Some(service.steady),
         lost_count: (total.lost > 0).then(|| count(total.lost)),
-        // A service that is deployed with task sets has none before its first primary one.
+        // A service that uses task sets has no task definition until it has a primary task set.
         task_definition: (service.task_definition.revision > 0)
             .then(|| scope.task_definition(&service.task_definition)),
         task_sets: if service.is_of_codedeploy() {
@@ -65,7 +65,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
     }
 }
 
-/// Event ids look like AWS's, and one event always has the same.
+/// Renders a service event. Its id is a UUID, as on AWS, and is the same on every call.
 fn event(event: &ServiceEvent) -> pb::ServiceEvent {
     let (revision, place) = event.id;
     let number = Ids::from_seed(u128::from(revision) << 32 | u128::from(place)).number();

@@ -1,4 +1,4 @@
-//! Service deployments and service revisions as messages.
+//! Renders service deployments and service revisions as API messages.
 
 use berth_model::core::id::DeploymentId;
 use berth_model::core::time::Timestamp;
@@ -17,7 +17,7 @@ use berth_proto::ecs::v1 as pb;
 use super::service::Counts;
 use super::{count, text, time};
 
-/// One line of a list.
+/// Renders an entry of `ListServiceDeployments`.
 pub(crate) fn brief(
     service: &Service,
     deployment: &ServiceDeployment,
@@ -37,7 +37,7 @@ pub(crate) fn brief(
     }
 }
 
-/// All of it.
+/// Renders a service deployment in full.
 pub(crate) fn deployment(
     service: &Service,
     deployment: &ServiceDeployment,
@@ -80,7 +80,7 @@ pub(crate) fn deployment(
     }
 }
 
-/// Alarms that could end it, and those that did.
+/// Renders the alarms that monitor a deployment, and those that have triggered.
 fn alarms(deployment: &ServiceDeployment) -> pb::ServiceDeploymentAlarms {
     use pb::ServiceDeploymentRollbackMonitorsStatus as Status;
     let given = deployment.configuration.alarms.as_ref().filter(|alarms| alarms.enable());
@@ -101,7 +101,7 @@ fn alarms(deployment: &ServiceDeployment) -> pb::ServiceDeploymentAlarms {
     }
 }
 
-/// What the service was to run at a time.
+/// Renders a service revision: the configuration that one deployment of the service runs.
 pub(crate) fn revision(
     service: &Service,
     revision: &ServiceRevision,
@@ -144,7 +144,8 @@ pub(crate) fn revision(
     }
 }
 
-/// The target groups that a revision got where there are two.
+/// Returns the target group assigned to a revision for each load balancer that alternates between two, or `None` if
+/// there is none.
 fn resolved(revision: &ServiceRevision) -> Option<pb::ResolvedConfiguration> {
     let pairs = revision.balancers().filter_map(|(balancer, own)| {
         let advanced = balancer.advanced_configuration.as_ref().filter(|_| !revision.groups.is_empty())?;
@@ -158,7 +159,7 @@ fn resolved(revision: &ServiceRevision) -> Option<pb::ResolvedConfiguration> {
         .then(|| pb::ResolvedConfiguration { load_balancers, ..pb::ResolvedConfiguration::default() })
 }
 
-/// How many percent of the requests a revision gets, and of those that are tests; none where that is not divided.
+/// Returns a revision's percentages of production and test traffic, or `None` if the deployment does not shift traffic.
 fn weights(deployment: &ServiceDeployment, id: DeploymentId) -> Option<[f64; 2]> {
     let before = deployment.shift.before?;
     let is_back = deployment.rollback.is_some();
@@ -242,7 +243,8 @@ fn hook(service: &Service, run: &HookRun, view: &State) -> pb::DeploymentLifecyc
     }
 }
 
-/// One that only hooks know has no name here: it is a part of the next.
+/// Converts a stage to its API value. A stage that exists only for hooks is reported as the next one,
+/// `PRODUCTION_TRAFFIC_SHIFT`.
 fn stage(stage: Stage) -> Option<pb::ServiceDeploymentLifecycleStage> {
     let known = pb::ServiceDeploymentLifecycleStage::from_aws_name(stage.as_str());
     known.or(Some(pb::ServiceDeploymentLifecycleStage::ProductionTrafficShift))

@@ -1,4 +1,4 @@
-//! Tasks as messages.
+//! Renders tasks as API messages.
 
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::task::{DesiredStatus, Health, Owner, StopCode, Task};
@@ -16,7 +16,7 @@ pub(crate) use scheduling::decision;
 
 const CPU_ARCHITECTURE: &str = "ecs.cpu-architecture";
 
-/// A task.
+/// Renders a task.
 pub(crate) fn task(task: &Task, view: &State, shown: Tags) -> pb::Task {
     let scope = view.scope();
     let definition = view.task_definition(&task.definition).map(|definition| &**definition);
@@ -56,7 +56,7 @@ pub(crate) fn task(task: &Task, view: &State, shown: Tags) -> pb::Task {
     message
 }
 
-/// What a health check said.
+/// Converts a health check status to its API value.
 fn health(health: Health) -> pb::HealthStatus {
     match health {
         Health::Unknown => pb::HealthStatus::Unknown,

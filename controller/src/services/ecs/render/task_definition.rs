@@ -1,7 +1,6 @@
-//! Task definitions as messages.
+//! Renders task definitions as API messages.
 //!
-//! Deploy tools feed what they get back into RegisterTaskDefinition: a member that AWS does not return must never be
-//! added here.
+//! Deploy tools pass the response back to `RegisterTaskDefinition`, so never add a field here that AWS does not return.
 
 use berth_model::core::arn::Scope;
 use berth_model::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
@@ -9,7 +8,7 @@ use berth_proto::ecs::v1 as pb;
 
 use super::{count, text, time};
 
-/// A revision of a task definition. Its tags go beside it.
+/// Renders a task definition revision. Its tags are a separate field of the response.
 pub(crate) fn task_definition(definition: &TaskDefinition, scope: &Scope) -> pb::TaskDefinition {
     pb::TaskDefinition {
         task_definition_arn: Some(scope.task_definition(&definition.key)),

@@ -22,7 +22,8 @@ use crate::store::blobs::ByteStream;
 
 type Chunk = Result<ImageBlobChunk, Status>;
 
-/// The response to one request. `open` reads the blob from the requested offset, and may be called twice.
+/// Starts one blob download and returns its response stream. `open` reads the blob from the requested offset, and may
+/// be called twice.
 pub(super) fn start<F>(
     open: impl Fn() -> F + Send + Sync + 'static,
     slots: Arc<Semaphore>,
@@ -34,7 +35,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(1);
     let token = shutdown.token().clone();
-    // A task of its own can return the slot while the agent is not reading.
+    // Run in a separate tokio task, so that the download slot can be released even while the agent is not reading.
     shutdown.spawn("image download", OnError::Log, async move {
         let download = async {
             if let Err(status) = send(&open, &slots, &sender).await {
@@ -84,7 +85,8 @@ where
     }
 }
 
-/// A pull-through cache can take minutes to fetch a blob. No slot is held meanwhile.
+/// Opens the blob and acquires a download slot. Holds no slot during a slow open, because a pull-through cache can take
+/// minutes to fetch a blob.
 async fn open_with_slot<'a, F>(
     open: &impl Fn() -> F,
     slots: &'a Semaphore,
@@ -115,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    /// A blob of this many bytes, which takes `delay` to open.
+    /// Starts the download of a blob of `bytes` bytes that takes `delay` to open.
     fn download(bytes: usize, delay: Duration, slots: &Arc<Semaphore>) -> BoxStream<'static, Chunk> {
         let open = move || async move {
             tokio::time::sleep(delay).await;

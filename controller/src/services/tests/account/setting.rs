@@ -1,4 +1,4 @@
-//! Settings of the account.
+//! Tests of ECS account settings.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_client::AccountSettingsClient;
@@ -24,7 +24,7 @@ fn put_default(value: &str) -> pb::PutAccountSettingDefaultRequest {
     pb::PutAccountSettingDefaultRequest { name: Some(INSIGHTS), value: Some(value.to_owned()) }
 }
 
-/// What counts for the caller.
+/// Returns the caller's effective `containerInsights` setting.
 async fn effective(controller: &Controller) -> String {
     let request = pb::ListAccountSettingsRequest {
         name: Some(INSIGHTS),

@@ -1,4 +1,4 @@
-//! Tags of resources that exist.
+//! Tests of tagging existing ECS resources.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tags_client::TagsClient;

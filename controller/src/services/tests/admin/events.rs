@@ -1,4 +1,4 @@
-//! WatchEvents: everything once, in order, however slowly it is read.
+//! Tests that WatchEvents delivers every event once and in order, however slowly the client reads.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ async fn all(controller: &Controller, request: pb::WatchEventsRequest) -> Vec<pb
     stream.map(Result::unwrap).collect().await
 }
 
-/// Makes a cluster, which is one event.
+/// Creates a cluster, which emits one event.
 fn make(controller: &Controller, name: &str) {
     let cluster = Cluster {
         name: ClusterName::new(name),
@@ -89,7 +89,7 @@ cases!(
     (WatchEvents, Answered, a_client_that_is_too_slow_is_told_so, async |controller| {
         let mut stream = controller.admin().watch_events(watch()).await.unwrap().into_inner();
         next(&mut stream).await;
-        // Without giving the server a chance to run, so that it finds its place in the history gone.
+        // Overflow the event history without yielding to the server, so that the watch's position is evicted.
         for number in 0..=HISTORY_ENTRIES {
             make(&controller, &format!("c{number}"));
         }

@@ -1,4 +1,4 @@
-//! Access keys: made, used, disabled and deleted.
+//! Tests of creating, using, disabling and deleting access keys.
 
 use berth_process::identity::AccessKey;
 use berth_proto::admin::v1 as pb;

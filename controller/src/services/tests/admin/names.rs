@@ -1,4 +1,4 @@
-//! The names that tasks can ask for.
+//! Tests of DescribeNames, which lists the DNS names that tasks can resolve.
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::discovery::v1 as discovery;
@@ -9,7 +9,7 @@ use discovery::services_client::ServicesClient;
 use super::super::cases;
 use super::super::controller::{Controller, exception};
 
-/// The name `api.prod`, with somebody who was registered by hand.
+/// Creates the DNS name `api.prod` with one manually registered instance.
 async fn make(controller: &Controller) {
     let request = discovery::CreatePrivateDnsNamespaceRequest {
         name: Some("prod".into()),

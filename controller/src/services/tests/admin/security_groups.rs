@@ -1,4 +1,4 @@
-//! Security groups: made, changed and taken out.
+//! Tests of creating, changing and deleting security groups.
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1::SecurityGroupRule;

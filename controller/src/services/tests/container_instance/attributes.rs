@@ -1,4 +1,4 @@
-//! Attributes.
+//! Tests of the operations on container instance attributes.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -43,7 +43,7 @@ cases!(
                 assert_eq!(answer.into_inner().attributes.len(), 2);
                 "b"
             }
-            // Built-in names may be reserved; an operator's own are not.
+            // Built-in attribute names may be reserved, but custom names are always accepted.
             Err(_) => {
                 controller.instances().put_attributes(put(attributes[..1].to_vec())).await.unwrap();
                 "a"

@@ -1,4 +1,5 @@
-//! Builds and mutates requests from their descriptors, with extreme values and with those that earlier calls used or returned.
+//! Builds and mutates requests from their protobuf descriptors, with extreme values and with values from earlier
+//! requests and responses.
 
 use std::collections::BTreeMap;
 
@@ -30,19 +31,19 @@ const TEXTS: [&str; 16] = [
     "255.255.255.255/32",
 ];
 
-/// Messages nest no deeper than this.
+/// The maximum nesting depth of generated messages.
 const DEPTH: usize = 4;
 
 pub(super) struct Generator {
     entropy: Entropy,
     /// The caller's own access key, which no request may disable.
     own_key: String,
-    /// The strings seen so far, newest last. They are listed under the field's name, under the names of its message and
-    /// the field together, and under the package.
+    /// The strings seen so far, newest last. Each is indexed under three keys: its field name, its message and field
+    /// names, and its package.
     words: BTreeMap<String, Vec<String>>,
 }
 
-/// `TargetGroupArns` and `target_group_arn` are the same.
+/// Normalises a field name, so that `TargetGroupArns` and `target_group_arn` compare equal.
 fn normal(name: &str) -> String {
     name.replace('_', "").to_lowercase().trim_end_matches('s').to_owned()
 }
@@ -54,7 +55,7 @@ impl Generator {
         Self { entropy: Entropy::seeded(seed), own_key: own_key.to_owned(), words: BTreeMap::new() }
     }
 
-    /// A mutation of one of `corpus`, or a new request that names known resources.
+    /// Returns a mutation of a request from `corpus`, or a new request that refers to known resources.
     pub(super) fn next(&self, input: &MessageDescriptor, corpus: &[DynamicMessage]) -> DynamicMessage {
         if corpus.is_empty() || self.below(5) == 0 {
             let mut request = DynamicMessage::new(input.clone());
@@ -76,7 +77,7 @@ impl Generator {
         request
     }
 
-    /// Remembers the strings of a message.
+    /// Records the strings in a message for use in later requests.
     pub(super) fn learn(&mut self, message: &DynamicMessage) {
         for (field, value) in message.fields() {
             for value in value.as_list().unwrap_or_else(|| std::slice::from_ref(value)) {
@@ -106,7 +107,7 @@ impl Generator {
         }
     }
 
-    /// A request from JSON. The string `$Name` stands for the newest value of a field with that name.
+    /// Parses a request from JSON. The string `$Name` is replaced by the newest value of a field with that name.
     pub(super) fn parse(&self, input: &MessageDescriptor, json: &str) -> Result<DynamicMessage, String> {
         self.message(input, &serde_json::from_str(json).map_err(|error| error.to_string())?)
     }
@@ -156,12 +157,12 @@ impl Generator {
             (_, Json::Bool(flag)) => Value::Bool(*flag),
             (Kind::Double, _) => Value::F64(json.as_f64().unwrap_or_default()),
             (_, Json::Number(number)) => integer(kind, number.as_i64().unwrap_or_default()),
-            // A document, such as a policy or a template.
+            // Serialise nested JSON, such as a policy or a template, into the string field.
             _ => Value::String(json.to_string()),
         })
     }
 
-    /// Clears, replaces or descends into one field.
+    /// Mutates one field of `message`: clears it, replaces it, or mutates the message inside it.
     fn mutate(&self, message: &mut DynamicMessage, depth: usize) {
         let set: Vec<_> = message.fields().map(|(field, _)| field).collect();
         let fields =
@@ -227,7 +228,7 @@ impl Generator {
         let of_package = self.words.get(&format!("{} *", field.parent_message().package_name()));
         match (self.below(10), self.known(field).or(of_package)) {
             (0..=5, Some(words)) => self.pick(words).clone(),
-            // A valid value that is cut off, or has something inserted.
+            // Truncate a valid value, or insert something into it.
             (6..=7, Some(words)) => {
                 let word: Vec<char> = self.pick(words).chars().collect();
                 let (start, end) = word.split_at(self.below(word.len() + 1));
@@ -239,7 +240,7 @@ impl Generator {
         }
     }
 
-    /// The values that a field of this name has had.
+    /// Returns the values seen so far in fields with this name.
     fn known(&self, field: &FieldDescriptor) -> Option<&Vec<String>> {
         let (name, package) = (normal(field.name()), field.parent_message().package_name().to_owned());
         let any_arn = name.ends_with("arn").then(|| format!("{package} *arn"));
@@ -261,7 +262,8 @@ impl Generator {
     }
 }
 
-/// The nearest value of an integer type. For an unsigned type, a negative number stands for the largest.
+/// Converts `number` to the nearest value of the integer type `kind`. For an unsigned type, a negative number becomes
+/// the maximum.
 fn integer(kind: &Kind, number: i64) -> Value {
     match kind {
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(number),

@@ -1,4 +1,4 @@
-//! ListTasks: what it finds by which filter.
+//! Tests of the filters and the paging of ListTasks.
 
 use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;

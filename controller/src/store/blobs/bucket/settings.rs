@@ -14,16 +14,17 @@ use crate::store::blobs::StartError;
 /// The longest wait for the next bytes of a response. For an upload, it includes sending the part.
 const STALL: Duration = Duration::from_secs(60);
 
-/// A request that fails is repeated so often, within this time. Then the client of Berth gets the error.
+/// How many times a failed S3 request is retried, within `RETRY_TIMEOUT`. After that, Berth's own client gets the
+/// error.
 const RETRIES: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the S3-compatible store is.
+/// The location and credentials of the S3-compatible store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketSettings {
     /// The bucket, which must exist.
     pub bucket: String,
-    /// What all keys begin with; may be empty.
+    /// The prefix of all object keys. May be empty.
     pub prefix: String,
     /// The URL of the store. The default is Amazon S3 in `region`.
     pub endpoint: Option<String>,
@@ -47,12 +48,12 @@ struct Credentials {
 // === impl BucketSettings ===
 
 impl BucketSettings {
-    /// Makes no request: a controller starts while the store is down.
+    /// Builds the S3 client. It sends no request, so a controller can start while the store is down.
     pub(in crate::store::blobs) fn client(&self) -> Result<Arc<dyn ObjectStore>, StartError> {
-        // reqwest uses the default provider of the process. This fails only if there already is one.
+        // reqwest uses the process's default TLS crypto provider. Installing it fails only if one is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let credentials: Credentials = load("--blob-store-credentials", &self.credentials, |bytes| {
-            // The parser's own message could quote the secret.
+            // Replace the JSON parser's error message, which could quote the secret.
             let expected = r#"expected JSON with "accessKeyId" and "secretAccessKey""#;
             serde_json::from_slice(bytes).map_err(|_| io::Error::other(expected))
         })?;
@@ -60,7 +61,7 @@ impl BucketSettings {
         let mut options = ClientOptions::new()
             .with_allow_http(is_plain)
             .with_no_system_certificates(is_plain)
-            // A download lasts as long as its client needs.
+            // No overall timeout, because a download lasts as long as its client needs.
             .with_timeout_disabled()
             .with_read_timeout(STALL);
         if let Some(ca) = &self.ca {

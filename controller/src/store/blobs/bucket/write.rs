@@ -1,6 +1,6 @@
-//! Uploading a file to the bucket.
+//! Uploads a file to the bucket.
 //!
-//! An upload is driven by a blocking thread, because it reads the file and the request signature hashes every part.
+//! Each upload runs on a blocking thread, because it reads the file and the request signature hashes every part.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -20,10 +20,10 @@ use crate::store::blobs::hash::{Hasher, damaged};
 use crate::store::blobs::limits::{PART_BYTES, PARTS_PER_UPLOAD, transfer_timeout};
 use crate::store::blobs::{Error, Store, Stored};
 
-/// How long it may take to abort a multipart upload. It fits into the time that a controller has to stop.
+/// The timeout for aborting a multipart upload. It fits within the controller's shutdown time.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The parts of a file, which is verified as they are read.
+/// Reads a file as the parts of an upload, and verifies its digest along the way.
 struct Parts<'a> {
     bucket: &'a Bucket,
     file: &'a File,
@@ -35,7 +35,7 @@ struct Parts<'a> {
 // === impl Store ===
 
 impl Store {
-    /// Stores a file under a new key, unless it differs from `blob`.
+    /// Uploads a file to the bucket under a new key. Fails if its content does not match `blob`.
     pub(in crate::store::blobs) async fn upload(
         &self,
         bucket: &Bucket,
@@ -85,7 +85,7 @@ impl Bucket {
             None => Err(stopped()),
         };
         if let Some(mut upload) = multipart.filter(|_| written.is_err()) {
-            // The bucket's lifecycle rule removes what cannot be aborted.
+            // If the abort fails, the bucket's lifecycle rule removes the incomplete upload.
             let _ = timeout(ABORT_TIMEOUT, upload.abort()).await;
         }
         written
@@ -98,7 +98,7 @@ impl Parts<'_> {
     async fn send(&mut self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
         let mut sending = FuturesUnordered::new();
         while self.at < self.blob.size || !sending.is_empty() {
-            // It never waits for memory while it holds some, so uploads cannot block each other.
+            // An upload waits for a memory permit only while it holds none, so uploads cannot deadlock.
             let memory = match sending.len() {
                 _ if self.at == self.blob.size => None,
                 0 => Some(self.memory().await?),
@@ -123,7 +123,7 @@ impl Parts<'_> {
         Arc::clone(&self.bucket.parts).acquire_owned().await.map_err(|_| stopped())
     }
 
-    /// Fails in place of the last part if the file is damaged.
+    /// Reads the next part. If the file is damaged, returns an error instead of the last part.
     fn read(&mut self) -> Result<PutPayload, Error> {
         let length = PART_BYTES.min(self.blob.size - self.at);
         let mut part = vec![0; length as usize];

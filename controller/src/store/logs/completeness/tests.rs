@@ -1,4 +1,4 @@
-//! The rule, tried on every way in which a few controllers come, go, miss writes and copy.
+//! Tests of the completeness rule, with a random simulation of controllers that join, leave, miss writes and copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ fn as_many_are_asked_as_could_miss_it_and_one_more() {
     }
 }
 
-/// A controller's disk, without the disk.
+/// An in-memory model of a controller's disk.
 #[derive(Clone, Default)]
 struct Disk {
     mark: Mark,
@@ -41,7 +41,7 @@ struct Simulation {
     disks: BTreeMap<u64, Disk>,
     acknowledged: BTreeSet<u64>,
     next: u64,
-    /// What is tried to be wrong.
+    /// Whether to use a deliberately wrong rule, in which any majority is enough for a read.
     counts_everybody: bool,
 }
 
@@ -76,7 +76,7 @@ impl Simulation {
                 let gone = self.some();
                 self.disks.remove(&gone);
                 self.disks.values_mut().for_each(|disk| disk.copied.retain(|id, _| *id != gone));
-                // What nobody is left to have is lost, whatever the rule.
+                // An event that no remaining disk holds is lost under any rule, so stop expecting it.
                 let left: BTreeSet<u64> = self.disks.values().flat_map(|disk| disk.events.clone()).collect();
                 self.acknowledged.retain(|event| left.contains(event));
             }
@@ -125,7 +125,7 @@ impl Simulation {
         }
     }
 
-    /// An event that is not found by those who are enough.
+    /// Returns an acknowledged event that is missing from some set of disks that the rule accepts for a read.
     fn lost(&self) -> Option<u64> {
         let disks: Vec<&Disk> = self.disks.values().collect();
         let majority = disks.len() / 2 + 1;

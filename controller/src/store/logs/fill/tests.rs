@@ -1,4 +1,4 @@
-//! A few disks, of which some come later.
+//! Tests of copying the log archive to controllers that join later.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use super::*;
 use crate::store::logs::tests::{MIB, Running, all, batch, texts};
 
-/// Controllers that are asked without a network.
+/// Fake peer controllers, whose disks are called directly instead of over the network.
 #[derive(Clone, Default)]
 struct Table {
     voters: Arc<Mutex<Voters>>,
     disks: Arc<Mutex<BTreeMap<String, Disk>>>,
-    /// Pages until nobody answers any more.
+    /// The number of pages left to serve before all requests fail.
     pages: Arc<Mutex<usize>>,
 }
 
@@ -68,7 +68,7 @@ async fn the_first_controller_has_everything_and_a_new_one_has_nothing() {
     first.close().await;
     let first = opened(&dir, None).await;
     assert_eq!(first.disk.mark(), whole(1), "it is written down");
-    // Out of the cluster, and in again later.
+    // Remove the controller from the voters. It may rejoin later, after it has missed writes.
     let table = Table::of(2, &[(2, &first)]);
     table.voters.lock().has_this = false;
     round(&first.disk, &table).await.unwrap();
@@ -143,7 +143,7 @@ async fn a_copy_that_was_cut_off_goes_on_where_it_was_and_stays_within_its_pages
     let table = Table::of(1, &[(1, &old)]);
     let (mut rounds, mut largest) = (0, 0);
     loop {
-        // A process of its own each time.
+        // Reopen the disk in each round, as a restarted process would.
         let new = opened(&dirs[1], None).await;
         if new.disk.mark().is_whole {
             let found = new.disk.read(pb::ReadLogEventsRequest { limit: 1, ..all() }).await.unwrap();

@@ -1,4 +1,4 @@
-//! The audit trail's archive beside that of container logs.
+//! Tests of the audit trail's archive running alongside the container log archive.
 
 use super::*;
 use crate::store::logs::Kind;
@@ -12,7 +12,7 @@ async fn a_full_audit_trail_evicts_its_oldest_records_and_no_container_logs() {
     let (shutdown, entropy) = (Shutdown::new(), Entropy::seeded(2));
     shutdown.spawn("writer", OnError::Log, writer.run(shutdown.token().clone(), entropy.clone()));
     let audit = Running { disk, shutdown };
-    // Random, so that they are not compressed: 256 KiB each, and 16 MiB in all.
+    // The records are random, so that they are not compressed: 256 KiB each, and 16 MiB in all.
     for at in 0..64 {
         let record: String = (0..8_192).map(|_| format!("{:032x}", entropy.u128())).collect();
         audit.put("a", &[(at, &record)]).await;

@@ -1,4 +1,5 @@
-//! A disk that fails once. A process of its own meets it, because what makes it fail is a limit of the process.
+//! Tests recovery from a single failed disk write. The test runs in a child process, because it causes the failure with
+//! a process-wide file size limit.
 
 use std::process::Command;
 
@@ -14,7 +15,7 @@ async fn one_write_that_fails_does_not_end_the_archive() {
         return fail_once().await;
     }
     let this_file = module_path!().split_once("::").unwrap().1;
-    // Who writes past its limit gets a signal, too, which ends the process that does not ignore it.
+    // Exceeding the file size limit also raises SIGXFSZ, which kills the process unless it is ignored.
     let ended = Command::new("sh")
         .args(["-c", "trap '' XFSZ; exec \"$0\" --exact \"$1\""])
         .arg(std::env::current_exe().unwrap())

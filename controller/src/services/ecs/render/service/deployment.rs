@@ -1,4 +1,4 @@
-//! The deployments of a service as messages, and how many tasks each has.
+//! Renders the deployments of a service as API messages, and counts their tasks.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use berth_proto::ecs::v1 as pb;
 
 use super::super::{count, text, time};
 
-/// Tasks that should run, by deployment. One that was told to stop no longer counts: its agent may never say that it is
-/// over.
+/// The numbers of tasks that should be running, by deployment. A task with desired status STOPPED does not count,
+/// because its agent may never report that it has stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Counts(BTreeMap<DeploymentId, Tally>);
 
@@ -26,12 +26,12 @@ impl Counts {
         Self(task_count::of_service(view, service))
     }
 
-    /// Those of all deployments.
+    /// Returns the counts summed over all deployments.
     pub(super) fn total(&self) -> Tally {
         self.0.values().copied().sum()
     }
 
-    /// Those of one deployment: how many run, and how many are on their way to.
+    /// Returns the numbers of running and pending tasks of one deployment.
     pub(crate) fn running_and_pending(&self, id: DeploymentId) -> (u32, u32) {
         let tasks = self.tasks(id);
         (tasks.running, tasks.pending)
@@ -42,7 +42,7 @@ impl Counts {
     }
 }
 
-/// The deployments, the primary one first.
+/// Renders a service's deployments, with the primary one first.
 pub(super) fn deployments(
     service: &Service,
     spec: &pb::Service,
@@ -52,7 +52,7 @@ pub(super) fn deployments(
     let (scope, resources) = (view.scope(), connect::resources(view, service));
     let message = |deployment: &Deployment| {
         let (tasks, launch) = (counts.tasks(deployment.id), service.launch_spec(deployment.id));
-        // One that is being replaced wants no more than it still has.
+        // The desired count of a deployment that is being replaced is the number of tasks that it still has.
         let desired = match deployment.status {
             DeploymentStatus::Primary => count(service.desired_count),
             DeploymentStatus::Active => count(tasks.running + tasks.pending),
@@ -99,7 +99,7 @@ pub(super) fn deployments(
     service.deployments.iter().map(message).collect()
 }
 
-/// The revisions of a service that have tasks or are to have some.
+/// Renders the revisions of a service that have tasks or should have some.
 pub(super) fn revisions(
     service: &Service,
     counts: &Counts,

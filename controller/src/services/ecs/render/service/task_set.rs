@@ -1,4 +1,4 @@
-//! Task sets as messages.
+//! Renders task sets as API messages.
 
 use berth_model::codedeploy::view as codedeploy;
 use berth_model::ecs::service::Service;
@@ -9,7 +9,7 @@ use berth_proto::ecs::v1 as pb;
 use super::super::{Tags, count};
 use super::deployment::Counts;
 
-/// A task set.
+/// Renders a task set.
 pub(crate) fn task_set(service: &Service, set: &TaskSet, view: &State, shown: Tags) -> pb::TaskSet {
     let scope = view.scope();
     let (running, pending) = Counts::of(service, view).running_and_pending(set.id());
@@ -39,7 +39,7 @@ pub(crate) fn task_set(service: &Service, set: &TaskSet, view: &State, shown: Ta
     }
 }
 
-/// The deployments of a service that CodeDeploy deploys, as the task sets that it has on AWS.
+/// Renders the deployments of a CodeDeploy-controlled service as task sets, as they appear on AWS.
 pub(super) fn of_codedeploy(service: &Service, counts: &Counts, view: &State) -> Vec<pb::TaskSet> {
     let scope = view.scope();
     let message = |set: codedeploy::TaskSet<'_>| {

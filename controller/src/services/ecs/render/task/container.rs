@@ -1,4 +1,4 @@
-//! The containers of a task as messages: what its definition says, what was overridden, and what was seen.
+//! Renders a task's containers as API messages, from its definition, its overrides and its observed state.
 
 use berth_model::core::arn::Scope;
 use berth_model::core::port_range::PortRange;
@@ -10,8 +10,8 @@ use berth_proto::ecs::v1 as pb;
 use super::super::{text, time};
 use super::health;
 
-/// The containers, in the order of the definition. A definition may be deleted once its tasks are over; then there are
-/// those that were seen.
+/// Renders a task's containers in the order of its definition. A definition may be deleted once its tasks have stopped;
+/// the observed containers are then used.
 pub(super) fn containers(
     task: &Task,
     definition: Option<&TaskDefinition>,
@@ -41,7 +41,7 @@ pub(super) fn containers(
     }
 }
 
-/// What the caller changed, with an entry for every container, as ECS echoes it.
+/// Returns the task's overrides, with an entry for every container, as ECS echoes them.
 pub(super) fn overrides(task: &Task, definition: Option<&TaskDefinition>) -> pb::TaskOverride {
     let mut echoed = task.overrides.as_ref().map(|given| given.to_owned_message()).unwrap_or_default();
     let Some(definition) = definition else { return echoed };
@@ -54,7 +54,7 @@ pub(super) fn overrides(task: &Task, definition: Option<&TaskDefinition>) -> pb:
     echoed
 }
 
-/// How many of the task's GPUs a container has to itself.
+/// Returns the number of the task's GPUs that are reserved for a container.
 fn gpus(definition: &TaskDefinition, container: &str) -> usize {
     let facts = definition.facts.containers.iter().find(|facts| facts.name == container);
     usize::try_from(facts.map_or(0, |facts| facts.gpus)).unwrap_or(usize::MAX)
@@ -99,7 +99,8 @@ fn container(
     }
 }
 
-/// The agent through which commands get in: that of the instance, which stands for one in the container.
+/// Returns the status of the `ExecuteCommandAgent`. The host's agent stands in for the one that AWS runs in the
+/// container.
 fn managed_agents(task: &Task, status: ContainerStatus, is_connected: bool) -> Vec<pb::ManagedAgent> {
     if !is_enabled(task) {
         return Vec::new();
@@ -120,7 +121,8 @@ fn managed_agents(task: &Task, status: ContainerStatus, is_connected: bool) -> V
     }]
 }
 
-/// A container of a task that is over is over, whether or not its agent could say so.
+/// Returns a container's last status. Every container of a stopped task is stopped, even if its agent never reported
+/// it.
 fn last_status(task: &Task, seen: Option<&ContainerObservation>) -> ContainerStatus {
     if task.is_stopped() {
         return ContainerStatus::Stopped;
@@ -131,7 +133,7 @@ fn last_status(task: &Task, seen: Option<&ContainerObservation>) -> ContainerSta
 fn binding(binding: &PortBinding) -> pb::NetworkBinding {
     let protocol = if binding.udp { pb::TransportProtocol::Udp } else { pb::TransportProtocol::Tcp };
     let range = |first| PortRange::new(first, binding.further).map(|range| range.to_string());
-    // A range is told as one, and has no single ports.
+    // A port range is reported only in the range fields, without single ports.
     let single = |port: u16| (binding.further == 0).then(|| port.into());
     pb::NetworkBinding {
         bind_ip: Some(binding.bind_ip.clone()),

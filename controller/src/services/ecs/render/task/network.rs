@@ -1,4 +1,4 @@
-//! The address of a task as messages: ECS shows it as an attachment, and with every container.
+//! Renders a task's IP address as API messages. ECS shows it as an attachment of the task, and on every container.
 
 use berth_model::ec2::network::{self, Membership, Source};
 use berth_model::ecs::task::{Task, TaskStatus};
@@ -6,15 +6,15 @@ use berth_proto::ecs::v1 as pb;
 
 /// Source: ECS API, `Attachment.type`.
 const KIND: &str = "ElasticNetworkInterface";
-/// The detail, which is Berth's own, that says why a task's address is from the task network and not from its subnet.
+/// A Berth-specific attachment detail: why the task's address is from the task network and not from its subnet.
 const OUTSIDE_SUBNET: &str = "addressOutsideSubnetReason";
 
-/// The interface of a task that has one of its own.
+/// Returns the task's network interface as an attachment, if it has one.
 pub(super) fn attachments(task: &Task) -> Vec<pb::Attachment> {
     task.network.as_ref().map(|network| attachment(task, network)).into_iter().collect()
 }
 
-/// The same as its containers see it; nothing before it has an address.
+/// Returns the task's network interface as shown on its containers. Empty until the task has an IP address.
 pub(super) fn interfaces(task: &Task) -> Vec<pb::NetworkInterface> {
     let address = task.observed.address.filter(|_| task.network.is_some());
     let interface = |address: std::net::Ipv4Addr| pb::NetworkInterface {
@@ -31,7 +31,7 @@ fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
         (TaskStatus::Stopped, _) => "DELETED",
         (TaskStatus::Deprovisioning, _) => "DETACHING",
         (_, Some(_)) => "ATTACHED",
-        // No agent has said anything of it.
+        // The agent has not reported on the task yet.
         (_, None) if task.observed.report_version == 0 => "PRECREATED",
         (_, None) => "ATTACHING",
     };

@@ -1,4 +1,4 @@
-//! How a task came to its place as messages: Berth's own.
+//! Renders a task's placement decision and queue status, which are Berth's extensions to ECS.
 
 use berth_model::ecs::placement::{Decision, Strategy};
 use berth_model::ecs::task::Queueing;
@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as pb;
 
 use super::super::time;
 
-/// Why it was placed where it is.
+/// Renders the explanation of why a task was placed on its instance.
 pub(crate) fn decision(decision: &Decision) -> pb::PlacementDecision {
     let filter = |(reason, instances): &(String, u32)| pb::PlacementFilter {
         reason: Some(reason.clone()),
@@ -25,7 +25,7 @@ pub(crate) fn decision(decision: &Decision) -> pb::PlacementDecision {
     }
 }
 
-/// How it waits for a place, or did.
+/// Renders the priority and the deadline of a task that is or was queued for capacity.
 pub(super) fn queue(queueing: &Queueing) -> pb::QueueStatus {
     pb::QueueStatus { priority: Some(queueing.priority), expires_at: time(queueing.deadline) }
 }
