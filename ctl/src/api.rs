@@ -1,4 +1,5 @@
-//! The API as commands want it: every page of a list, any number of things described, ids by their beginning.
+//! Conveniences over the API for CLI commands: fetching all pages of a list, describing resources in batches, and
+//! expanding id prefixes.
 
 use std::collections::BTreeSet;
 
@@ -25,18 +26,19 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::names::{is_id_prefix, short, without_kind};
 
-/// The most that the API describes at once: services and their deployments are large, the rest is not.
+/// The maximum number of resources per describe call. The limits are lower for services and deployments, which are
+/// large.
 const SERVICES_AT_ONCE: usize = 10;
 const DEPLOYMENTS_AT_ONCE: usize = 20;
 const THINGS_AT_ONCE: usize = 100;
 
-/// A list operation that answers in pages.
+/// A paginated list operation.
 pub(crate) trait Paged: Operation {
-    /// What the list is of.
+    /// The type of the listed items.
     type Entry;
-    /// Asks for the page after the one that ended with `token`.
+    /// Sets the pagination token, so that the request fetches the next page.
     fn go_on(&mut self, token: String);
-    /// The entries of a page, and the token for the next.
+    /// Splits a response into its entries and the token for the next page.
     fn entries(page: Self::Response) -> (Vec<Self::Entry>, Option<String>);
 }
 
@@ -72,7 +74,7 @@ paged! {
     ListSecretsRequest.secret_list: berth_proto::secretsmanager::v1::SecretListEntry;
 }
 
-/// Every entry of every page.
+/// Fetches all pages of a list operation, and returns their entries.
 pub(crate) async fn every<R: Paged>(client: &Client, mut request: R) -> Result<Vec<R::Entry>, Failure> {
     let mut all = Vec::new();
     loop {
@@ -85,7 +87,7 @@ pub(crate) async fn every<R: Paged>(client: &Client, mut request: R) -> Result<V
     }
 }
 
-/// The service deployments of a service, newest first.
+/// Describes the `newest` most recent deployments of a service, newest first.
 pub(crate) async fn service_deployments(
     session: &Session,
     name: &str,
@@ -178,7 +180,7 @@ pub(crate) async fn clusters(client: &Client, names: &[String]) -> Result<Descri
     Ok(all)
 }
 
-/// The ARNs of the cluster's tasks; `stopped` adds those that are kept for a while.
+/// Returns the ARNs of the cluster's tasks. `stopped` also includes stopped tasks, which are retained for a while.
 pub(crate) async fn task_arns(
     session: &Session,
     filter: ListTasksRequest,
@@ -193,7 +195,7 @@ pub(crate) async fn task_arns(
     Ok(arns)
 }
 
-/// The ARNs of the cluster's services.
+/// Returns the ARNs of the cluster's services.
 pub(crate) async fn service_arns(session: &Session) -> Result<Vec<String>, Failure> {
     let request = ListServicesRequest {
         cluster: session.cluster(),
@@ -203,7 +205,7 @@ pub(crate) async fn service_arns(session: &Session) -> Result<Vec<String>, Failu
     every(&session.client, request).await
 }
 
-/// The ARNs of the cluster's container instances, of any status.
+/// Returns the ARNs of the cluster's container instances, of any status.
 pub(crate) async fn instance_arns(session: &Session, filter: Option<String>) -> Result<Vec<String>, Failure> {
     let request = ListContainerInstancesRequest {
         cluster: session.cluster(),
@@ -214,12 +216,13 @@ pub(crate) async fn instance_arns(session: &Session, filter: Option<String>) -> 
     every(&session.client, request).await
 }
 
-/// A service's name as the API wants it: `service/web` is what other tools print.
+/// Strips a `service/` or `svc/` prefix from a service name. Other tools print `service/web`, but the API expects
+/// `web`.
 pub(crate) fn service_name(name: &str) -> String {
     without_kind(name, &["service", "svc"]).to_owned()
 }
 
-/// Whole ids for those of which only the beginning was given.
+/// Expands task id prefixes to full ids. Returns an error if a prefix is unknown or ambiguous.
 pub(crate) async fn whole_task_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> = ids.iter().map(|id| without_kind(id, &["task"]).to_owned()).collect();
     if !ids.iter().any(|id| is_id_prefix(id)) {
@@ -229,7 +232,7 @@ pub(crate) async fn whole_task_ids(session: &Session, ids: &[String]) -> Result<
     whole_ids(&ids, &known, "task", "`berth ps --all` shows the tasks of the cluster")
 }
 
-/// The same for container instances.
+/// Expands container instance id prefixes to full ids. Returns an error if a prefix is unknown or ambiguous.
 pub(crate) async fn whole_instance_ids(session: &Session, ids: &[String]) -> Result<Vec<String>, Failure> {
     let ids: Vec<String> =
         ids.iter().map(|id| without_kind(id, &["instance", "container-instance"]).to_owned()).collect();
@@ -245,7 +248,7 @@ fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Resu
         if !is_id_prefix(id) {
             return Ok(id.clone());
         }
-        // A task that stops between two lists is in both.
+        // Deduplicate: a task that stops between the listings of running and stopped tasks appears in both.
         let fits: BTreeSet<&str> =
             known.iter().map(|arn| short(arn)).filter(|known| known.starts_with(id.as_str())).collect();
         let mut fits = fits.into_iter();
@@ -259,7 +262,7 @@ fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Resu
     ids.iter().map(whole).collect()
 }
 
-/// The failure for things that a describe call did not find.
+/// Returns an error that names the resources which a describe call did not find, if there are any.
 pub(crate) fn all_found(missing: &[Missing], what: &str, remedy: &str) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
@@ -272,7 +275,8 @@ pub(crate) fn all_found(missing: &[Missing], what: &str, remedy: &str) -> Result
     Err(Failure::refused(all.join("; ")).hint(remedy))
 }
 
-/// The names by which services are found; none where the controllers are of a version that has none.
+/// Returns the service discovery names of the services. Returns none if the call fails, as it does on controllers that
+/// predate service discovery.
 pub(crate) async fn names_of(
     session: &Session,
     services: impl IntoIterator<Item = &Service>,
@@ -287,7 +291,7 @@ pub(crate) async fn names_of(
     names
 }
 
-/// Where people find a service that goes through gateways; none where that cannot be told.
+/// Returns the URLs of a service that is exposed through gateways, or an empty list if they cannot be determined.
 pub(crate) async fn addresses_of(session: &Session, service: &Service) -> Vec<String> {
     let revisions = service.current_service_revisions.iter().map(|one| one.arn().to_owned()).collect();
     let request = DescribeServiceRevisionsRequest { service_revision_arns: revisions };

@@ -1,4 +1,4 @@
-//! The command tree, and what every command accepts.
+//! The CLI's command tree and global options.
 
 use clap::{Arg, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
@@ -23,7 +23,7 @@ Start here:
 
 `berth COMMAND --help` has more examples.";
 
-/// Everything that can be typed.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "berth",
@@ -43,15 +43,16 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// Options that only the help of `berth` itself shows: below each command they would drown its own.
+/// The global options that only the top-level `berth --help` shows. In a subcommand's help they would crowd out its own
+/// options.
 const SHOWN_ONCE: [&str; 5] = ["profile", "region", "endpoints", "quiet", "color"];
 
-/// Reads the command line; wrong usage ends the process with code 2.
+/// Parses the command line. A usage error exits the process with code 2.
 pub(crate) fn parse() -> Cli {
     Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit())
 }
 
-/// The command tree, with some global options hidden below its root.
+/// Builds the command tree, with some global options hidden from the help of subcommands.
 fn command() -> clap::Command {
     let root = Cli::command();
     let is_hidden = |argument: &&Arg| SHOWN_ONCE.contains(&argument.get_id().as_str());
@@ -60,14 +61,15 @@ fn command() -> clap::Command {
     root.mut_subcommands(|below| with_hidden(below, &hidden))
 }
 
-/// A global option is handed down only to commands that do not have it: those get a hidden one of their own.
+/// Adds the `hidden` options to a command and all its subcommands. clap propagates a global option only to commands
+/// that lack it, so the hidden copy takes precedence.
 fn with_hidden(command: clap::Command, hidden: &[Arg]) -> clap::Command {
     let has = |one: &Arg| command.get_arguments().any(|argument| argument.get_id() == one.get_id());
     let lacking: Vec<Arg> = hidden.iter().filter(|one| !has(one)).cloned().collect();
     command.args(lacking).mut_subcommands(|below| with_hidden(below, hidden))
 }
 
-/// What every command accepts.
+/// The global options, which every command accepts.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
@@ -109,7 +111,7 @@ pub(crate) struct Global {
     pub(crate) color: ColorChoice,
 }
 
-/// The first word.
+/// The top-level subcommands of `berth`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a cluster's identity files and a CLI profile
@@ -246,7 +248,7 @@ pub(crate) enum Command {
 // === impl Global ===
 
 impl Global {
-    /// What flags and environment say about the connection.
+    /// Returns the connection settings from flags and environment variables, which override the profile.
     pub(crate) fn overrides(&self) -> Overrides {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         Overrides {

@@ -1,7 +1,8 @@
-//! Calls to the controllers: any of them serves, so a call goes to the next one when one does not answer.
+//! The CLI's gRPC client. Any controller can serve a call, so the client fails over to the next controller when one
+//! does not respond.
 //!
-//! A request that surely was not sent is always tried elsewhere. One that may have been received is sent again only
-//! when doing it twice is the same as doing it once; otherwise the caller is told that its fate is not known.
+//! A request that certainly was not sent is always retried on another controller. A request that may have been received
+//! is retried only if it is idempotent. Otherwise the caller gets an error that says the outcome is unknown.
 
 use std::any::Any;
 use std::pin::Pin;
@@ -38,38 +39,41 @@ pub(crate) use operations::{Operation, StreamOperation};
 /// A channel on which every call is signed.
 pub(crate) type Signed = InterceptedService<Channel, Signature>;
 
-/// Longer than any call takes that does not wait; a controller that needs more is not well.
+/// The timeout of an ordinary call. It is longer than any non-waiting call takes on a healthy controller.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same for a part of a layer on a slow link, and for replicating a large layer. Keep-alives detect a dead peer sooner.
+/// The timeout of a transfer, long enough to upload part of an image layer on a slow link or to replicate a large
+/// layer. Keep-alives detect a dead peer sooner.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// How long a call is repeated while controllers answer that they cannot serve, as during an election.
+/// How long a call is retried while controllers respond that they are unavailable, as during an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a wait endures without any controller answering: it outlives a restart of all of them.
+/// How long a waiting command retries while no controller responds. Long enough to survive a restart of all
+/// controllers.
 const WAIT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The largest answer that is accepted: 100 tasks with every detail are far below it.
+/// The maximum accepted response size. A full description of 100 tasks is far smaller.
 pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 
-/// Chunks for a container that the connection has not taken; whoever sends waits.
+/// The number of outgoing chunks buffered for an exec stream or a volume restore. The sender waits when the buffer is
+/// full.
 const CONDUIT_CHUNKS: usize = 16;
 
-/// Whether sending a request twice is the same as sending it once.
+/// Whether a request is idempotent, and so safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
     Safe,
     Unsafe,
 }
 
-/// A connection to all controllers of a profile.
+/// A client for all controllers of a profile.
 #[derive(Clone)]
 pub(crate) struct Client {
     controllers: Arc<[Controller]>,
-    /// The one that answered last.
+    /// The index of the controller that last responded successfully. It is tried first.
     preferred: Arc<AtomicUsize>,
-    /// Makes a connection that nobody else uses.
+    /// Opens a dedicated connection to a controller.
     connect: Connect,
     patient: bool,
     call_timeout: Duration,
@@ -83,16 +87,16 @@ struct Controller {
     channel: Signed,
 }
 
-/// Puts the token on a call, when the profile has an access key.
+/// An interceptor that adds a signed token to each call, if the profile has an access key.
 #[derive(Clone)]
 pub(crate) struct Signature(Option<Signer>);
 
-/// A call on its way, whatever it is answered with.
+/// A call in flight, with its response type erased.
 type Sent = Pin<Box<dyn Future<Output = Result<Box<dyn Any + Send>, Status>> + Send>>;
 
-/// Why one controller did not serve a call.
+/// The reason why a call to one controller failed.
 enum Refusal {
-    /// The next one may.
+    /// The call may succeed on another controller.
     Elsewhere {
         reason: String,
         unreachable: bool,
@@ -114,12 +118,12 @@ impl Interceptor for Signature {
 // === impl Client ===
 
 impl Client {
-    /// Nothing is connected until the first call.
+    /// Creates a client. It does not connect until the first call.
     pub(crate) fn new(connection: &Connection, clock: &Clock) -> Self {
         Self::through(Connector::tcp(connection.ca_pem.clone()), connection, clock)
     }
 
-    /// The same with a connector that verifies controllers by itself.
+    /// Creates a client that connects through `connector`, which is responsible for verifying the controllers.
     pub(crate) fn through(connector: Connector, connection: &Connection, clock: &Clock) -> Self {
         let signature = Signature(
             connection
@@ -144,12 +148,13 @@ impl Client {
         }
     }
 
-    /// The same client, for waits: it endures controllers that are away for a while.
+    /// Returns a copy of this client for waiting commands, which keeps retrying while the controllers are briefly
+    /// unreachable.
     pub(crate) fn patient(&self) -> Self {
         Self { patient: true, ..self.clone() }
     }
 
-    /// A client for large requests. It has connections of its own, so that they delay no other call.
+    /// Returns a client for large requests. It has separate connections, so that transfers delay no other call.
     pub(crate) fn for_transfers(&self) -> Self {
         let own = |one: &Controller| Controller {
             address: one.address.clone(),
@@ -162,12 +167,12 @@ impl Client {
         }
     }
 
-    /// Calls one operation.
+    /// Calls a unary operation, with retries and failover between controllers.
     pub(crate) async fn call<R: Operation>(&self, request: R) -> Result<R::Response, Failure> {
         self.ask(request.repeat(), |controller| R::send(controller.channel.clone(), request.clone())).await
     }
 
-    /// Opens a stream; an end of it is the caller's to handle.
+    /// Opens a response stream. The caller must handle the stream ending; it is not reopened.
     pub(crate) async fn open<R: StreamOperation>(
         &self,
         request: R,
@@ -175,8 +180,8 @@ impl Client {
         self.ask(Repeat::Safe, |controller| R::open(controller.channel.clone(), request.clone())).await
     }
 
-    /// Opens a conduit into a container: what goes in, and what comes out. It has a connection of its own, so that none that
-    /// is read slowly holds up another. Asking twice does not open two: the start has an id.
+    /// Opens an exec stream into a container, and returns its input and output. It uses a dedicated connection, so that
+    /// a slow reader blocks no other stream. A retry does not open a second stream, because `start` has an id.
     pub(crate) async fn conduit(
         &self,
         start: ConduitStart,
@@ -187,7 +192,7 @@ impl Client {
             async move {
                 let (sender, requests) = mpsc::channel(CONDUIT_CHUNKS);
                 let first = ConduitRequest { message: Some(conduit_request::Message::Start(start)) };
-                // There is room: it is the first.
+                // The channel is empty, so this cannot fail.
                 let _ = sender.try_send(first);
                 let mut client = AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
                 let outputs = client.open_conduit(ReceiverStream::new(requests)).await?.into_inner();
@@ -197,7 +202,8 @@ impl Client {
         .await
     }
 
-    /// Begins a restore of a volume. The archive follows through the sender, and ends when that is dropped.
+    /// Starts restoring a volume. The caller writes the backup archive to the returned sender, and drops the sender to
+    /// end it.
     pub(crate) async fn restore_volume(
         &self,
         first: RestoreVolumeRequest,
@@ -225,7 +231,7 @@ impl Client {
         Ok(*answer.downcast().expect("it is of the type that was asked for"))
     }
 
-    /// Apart from what it asks, so that it is compiled once for all operations.
+    /// Runs the retry and failover loop. The call is type-erased, so that the loop is compiled once for all operations.
     async fn attempt(
         &self,
         repeat: Repeat,
@@ -265,7 +271,7 @@ impl Client {
     }
 }
 
-/// The failure when no controller served.
+/// Builds the error for a call that failed on every controller.
 fn nobody(refusals: &[(&str, String)], any_reached: bool) -> Failure {
     let detail = told(refusals);
     if any_reached {
@@ -291,7 +297,8 @@ fn nobody(refusals: &[(&str, String)], any_reached: bool) -> Failure {
     failure.hint("is it running? try `berth dev`, or choose another cluster with `--profile`")
 }
 
-/// `a:7400, b:7400: connection refused` when all say the same, `a:7400 (…), b:7400 (…)` otherwise.
+/// Formats the errors of several controllers: `a:7400, b:7400: connection refused` if all are equal, otherwise
+/// `a:7400 (…), b:7400 (…)`.
 fn told(refusals: &[(&str, String)]) -> String {
     let all_same = refusals.windows(2).all(|pair| pair[0].1 == pair[1].1);
     if let (true, Some((_, reason))) = (all_same, refusals.first()) {
@@ -314,7 +321,7 @@ fn outcome<T>(
         Ok(Err(status)) if repeat == Repeat::Safe && is_passing(&status) => {
             Err(Refusal::Elsewhere { reason: cause(&status), unreachable: false })
         }
-        // Another controller may have another clock.
+        // Another controller's clock may be closer to this host's.
         Ok(Err(status)) if is_of_clocks(&status) => {
             Err(Refusal::Elsewhere { reason: cause(&status), unreachable: true })
         }
@@ -329,21 +336,21 @@ fn outcome<T>(
     }
 }
 
-/// Whether a controller takes a token for expired, or for one of the future.
+/// Returns whether a controller rejected the token as expired or not yet valid, which indicates clock skew.
 fn is_of_clocks(status: &Status) -> bool {
     status.code() == Code::Unauthenticated && CLOCKS.iter().any(|word| status.message().contains(word))
 }
 
-/// How controllers say so.
+/// Phrases in a controller's error message that indicate clock skew.
 const CLOCKS: [&str; 2] = ["token expired", "check the clocks"];
 
-/// True for what another controller, or the same one in a moment, may not answer: a connection that broke (only a
-/// status made on this side has a source), or a controller that cannot serve now.
+/// Returns whether an error is transient, so that a retry may succeed: a broken connection (only a status created by
+/// this client has a source), or an unavailable controller.
 fn is_passing(status: &Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }
 
-/// What happened, without where: the last error of the chain, less the address and the number of the error.
+/// Returns the root cause of an error as lowercase text, without the address and the OS error number.
 fn cause(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);

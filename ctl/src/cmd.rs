@@ -1,4 +1,4 @@
-//! The commands, one file a noun or verb.
+//! The CLI's subcommands, with one module each.
 
 use crate::args::Command;
 use crate::context::Context;
@@ -56,7 +56,8 @@ pub(crate) mod up;
 pub(crate) mod volume;
 pub(crate) mod whoami;
 
-/// Runs one command. The futures are boxed: together they would be as large as the largest of them.
+/// Runs one command. Each command's future is boxed, or this function's future would be as large as the largest of
+/// them.
 pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
     match command {
         Command::Init(init) => init.run(context),

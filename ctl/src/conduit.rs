@@ -1,4 +1,4 @@
-//! Conduits into containers, as commands of this command line use them.
+//! The client side of exec streams into containers, for `berth exec`, `berth cp` and `berth port-forward`.
 
 use berth_process::entropy::Entropy;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
@@ -12,13 +12,13 @@ use crate::api;
 use crate::context::Session;
 use crate::failure::{Failure, from_status, is_loss};
 
-/// Read from a terminal, a file or a connection at a time.
+/// The maximum size of one read from a terminal, a file or a connection.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 
-/// How ECS's refusal of a task without `enableExecuteCommand` begins.
+/// The start of ECS's error message for a task without `enableExecuteCommand`.
 const NOT_ENABLED: &str = "The execute command failed because execute command was not enabled";
 
-/// Which container, and whether its task has to agree.
+/// The options that select a container, and bypass the `enableExecuteCommand` check.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Of {
     /// Container name; optional if the task has only one
@@ -29,23 +29,23 @@ pub(crate) struct Of {
     force: bool,
 }
 
-/// What goes into a container.
+/// The sending half of an exec stream into a container.
 #[derive(Clone)]
 pub(crate) struct Inlet(mpsc::Sender<ConduitRequest>);
 
-/// What comes out of it.
+/// The receiving half of an exec stream from a container.
 pub(crate) struct Outlet(tonic::Streaming<ConduitOutput>);
 
 // === impl Of ===
 
 impl Of {
-    /// The whole id of a task of which the beginning may be given.
+    /// Resolves a task ID, ID prefix or ARN to the full task reference.
     pub(crate) async fn task(session: &Session, given: &str) -> Result<String, Failure> {
         let ids = api::whole_task_ids(session, &[given.to_owned()]).await?;
         Ok(ids.into_iter().next().unwrap_or_default())
     }
 
-    /// Opens a conduit to what is wanted of a task.
+    /// Opens an exec stream to `target` (a command, a file operation or a port) in a container of `task`.
     pub(crate) async fn open(
         &self,
         session: &Session,
@@ -68,7 +68,7 @@ impl Of {
 // === impl Inlet ===
 
 impl Inlet {
-    /// Waits until it is taken; whether there is still somebody who takes it.
+    /// Sends input to the container, waiting if the stream's buffer is full. Returns false if the stream is closed.
     pub(crate) async fn send(&self, input: Input) -> bool {
         let message = conduit_request::Message::Input(ConduitInput { input: Some(input) });
         self.0.send(ConduitRequest { message: Some(message) }).await.is_ok()
@@ -78,7 +78,7 @@ impl Inlet {
 // === impl Outlet ===
 
 impl Outlet {
-    /// What comes next. That it broke, and that the other side says what went wrong, are failures.
+    /// Returns the next output of the container. A broken stream and an error reported by the remote side are failures.
     pub(crate) async fn next(&mut self) -> Result<ConduitOutput, Failure> {
         let output = self.0.message().await.map_err(|status| {
             let lost = || Failure::unreachable("the connection to the controller was lost");

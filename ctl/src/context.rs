@@ -1,4 +1,4 @@
-//! What every command is given: where to print, which cluster to talk to, what time it is.
+//! The context that every command receives: its output, its connection settings and a clock.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::profile::{Overrides, Profiles};
 
-/// The surroundings of one run.
+/// The environment of one CLI invocation.
 pub(crate) struct Context {
     pub(crate) output: Output,
     pub(crate) clock: Clock,
@@ -18,7 +18,7 @@ pub(crate) struct Context {
     pub(crate) overrides: Overrides,
 }
 
-/// A client, and the ECS cluster that is meant when none is named.
+/// An API client and the default ECS cluster of its requests.
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) client: Client,
@@ -28,13 +28,13 @@ pub(crate) struct Session {
 // === impl Context ===
 
 impl Context {
-    /// Reads the profile. Nothing is connected before the first call.
+    /// Creates a session from the profile. The connection is opened lazily, by the first call.
     pub(crate) fn connect(&self) -> Result<Session, Failure> {
         let connection = Profiles::load(&self.home)?.connection(&self.overrides, &self.home)?;
         Ok(Session { client: Client::new(&connection, &self.clock), cluster: connection.cluster })
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the current time in milliseconds since the Unix epoch.
     pub(crate) fn now_unix_ms(&self) -> i64 {
         self.clock.unix_ms()
     }
@@ -43,18 +43,19 @@ impl Context {
 // === impl Session ===
 
 impl Session {
-    /// The cluster in the form that requests want.
+    /// Returns the session's cluster as the value of a request's `cluster` field.
     pub(crate) fn cluster(&self) -> Option<String> {
         Some(self.cluster.clone())
     }
 
-    /// The same session in the cluster of this name; in its own when the name is empty.
+    /// Returns a copy of the session for the cluster `name`. An empty name keeps the current cluster.
     pub(crate) fn in_cluster(&self, name: &str) -> Self {
         let cluster = if name.is_empty() { self.cluster.clone() } else { name.to_owned() };
         Self { client: self.client.clone(), cluster }
     }
 
-    /// The same session, for waits.
+    /// Returns a copy of the session for long waits. Its calls are retried while the controllers are briefly
+    /// unreachable.
     pub(crate) fn patient(&self) -> Self {
         Self { client: self.client.patient(), cluster: self.cluster.clone() }
     }

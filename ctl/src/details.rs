@@ -1,8 +1,8 @@
-//! One thing described for people: labelled lines, and sections below them.
+//! The human-readable description of one resource: labelled fields, followed by sections.
 
 use crate::table::{Surface, Table};
 
-/// A description under construction.
+/// A builder for the description of one resource.
 #[derive(Debug, Default)]
 pub(crate) struct Details {
     fields: Vec<(String, String)>,
@@ -22,7 +22,7 @@ impl Details {
         Self::default()
     }
 
-    /// A labelled value; an empty one is left out.
+    /// Adds a labelled value, unless it is empty.
     pub(crate) fn field(&mut self, label: &str, value: impl Into<String>) -> &mut Self {
         let value = value.into();
         if !value.is_empty() {
@@ -31,7 +31,7 @@ impl Details {
         self
     }
 
-    /// The same for what may be absent.
+    /// Adds a labelled value, unless it is `None` or empty.
     pub(crate) fn optional(&mut self, label: &str, value: Option<impl ToString>) -> &mut Self {
         match value {
             Some(value) => self.field(label, value.to_string()),
@@ -39,7 +39,7 @@ impl Details {
         }
     }
 
-    /// A table below the fields; an empty one is left out.
+    /// Adds a titled table below the fields, unless it has no rows.
     pub(crate) fn table(&mut self, title: &str, table: Table) -> &mut Self {
         if !table.is_empty() {
             self.sections.push((title.to_owned(), Section::Table(table)));
@@ -47,7 +47,7 @@ impl Details {
         self
     }
 
-    /// Lines below the fields; none are left out.
+    /// Adds a titled section of lines below the fields, unless there are no lines.
     pub(crate) fn lines(&mut self, title: &str, lines: Vec<String>) -> &mut Self {
         if !lines.is_empty() {
             self.sections.push((title.to_owned(), Section::Lines(lines)));
@@ -55,7 +55,7 @@ impl Details {
         self
     }
 
-    /// The description as text, each line ended.
+    /// Renders the description as text. Every line ends with a newline.
     pub(crate) fn render(&self, surface: Surface) -> String {
         let label_width = self.fields.iter().map(|(label, _)| label.len()).max().unwrap_or_default() + 1;
         let mut text = String::new();
@@ -84,7 +84,7 @@ fn indent<'a>(text: &mut String, lines: impl Iterator<Item = &'a str>) {
     }
 }
 
-/// Several descriptions, an empty line between them.
+/// Renders several descriptions, separated by empty lines.
 pub(crate) fn render_all(all: &[Details], surface: Surface) -> String {
     all.iter().map(|details| details.render(surface)).collect::<Vec<_>>().join("\n")
 }

@@ -1,5 +1,5 @@
-//! A whole cluster on this machine: controllers and agents as child processes on loopback, their state in one
-//! directory. Everything here can be run again: what runs is left alone, what does not is started or removed.
+//! The dev cluster: controllers and agents that run as local child processes on loopback, with their state in one
+//! directory. Every operation is idempotent, so it can be repeated after a partial start or removal.
 
 mod containers;
 mod layout;

@@ -1,7 +1,7 @@
-//! What can go wrong, as a person and a script see it: a message, a remedy, and an exit code.
+//! The errors of the CLI: a message, a hint and an exit code.
 //!
-//! Every error of the command line ends as a [`Failure`]; `main` prints it and exits with its code. The codes are an
-//! interface: scripts branch on them, `--help` documents them.
+//! Every error becomes a [`Failure`]; `main` prints it and exits with its code. The codes are a public interface:
+//! scripts branch on them, and `--help` documents them.
 
 use std::fmt;
 
@@ -9,22 +9,21 @@ mod status;
 
 pub(crate) use status::{from_status, is_loss, was_not_sent};
 
-/// How a command ended.
+/// The exit status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done.
     Success,
-    /// The cluster understood the request and refused it.
+    /// The cluster understood the request and rejected it.
     Refused,
-    /// A wrong flag, file or profile: nothing was sent.
+    /// A flag, file or profile is invalid, so no request was sent.
     Usage,
-    /// No controller could be reached, or it did not accept the access key.
+    /// No controller could be reached, or authentication failed.
     Unreachable,
-    /// The time allowed for waiting is over.
+    /// A wait timed out.
     TimedOut,
-    /// What was waited for failed.
+    /// The awaited deployment, task or cluster failed.
     WaitFailed,
-    /// `run`: the exit code of the container.
+    /// The exit code of the container or command, for `berth run` and `berth exec`.
     Container(u8),
 }
 
@@ -39,21 +38,21 @@ Exit codes:
   5  the awaited deployment, task or cluster failed
   `berth run` exits with the exit code of the container.";
 
-/// Why a command could not do what it was asked to.
+/// The error of a CLI command.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
-    /// What to do about it.
+    /// A suggestion for how the user can fix the problem.
     pub(crate) hint: Option<String>,
-    /// Nobody reads the output any more: end without a word.
+    /// Whether to exit without printing the error, because standard output is closed.
     pub(crate) silent: bool,
 }
 
 // === impl Exit ===
 
 impl Exit {
-    /// The number given to the operating system.
+    /// Returns the process exit code.
     pub(crate) fn code(self) -> u8 {
         match self {
             Exit::Success => 0,
@@ -94,7 +93,7 @@ impl Failure {
         Self::new(Exit::WaitFailed, message)
     }
 
-    /// The reader of standard output is gone, as in `berth ps | head -1`: that is not an error.
+    /// Returns the silent failure for a closed standard output, as in `berth ps | head -1`. It exits with 0.
     pub(crate) fn closed_pipe() -> Self {
         Self { silent: true, ..Self::new(Exit::Success, "standard output is closed") }
     }
@@ -104,7 +103,7 @@ impl Failure {
         self.message == exception || self.message.ends_with(&format!("({exception})"))
     }
 
-    /// Names the remedy.
+    /// Sets the hint that is printed below the error message.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
@@ -119,9 +118,9 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Gives an error of the file system or the like its place: what was being done to what.
+/// Converts an I/O error or similar to a usage failure, with the operation as context.
 pub(crate) trait OrUsage<T> {
-    /// The value, or a usage failure that says `doing` before the error itself.
+    /// Maps an error to a usage failure whose message is the result of `doing`, followed by the error and its causes.
     fn or_usage(self, doing: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 

@@ -1,4 +1,4 @@
-//! Documents that people hand in: JSON as AWS writes it, or YAML, from a file or standard input.
+//! Reads the user's input documents: AWS-style JSON or YAML, from a file or standard input.
 
 use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +12,7 @@ use crate::json::{self, Described};
 /// The recursion limit of serde_yaml_ng.
 const YAML_DEPTH: usize = 128;
 
-/// No document that the API takes is anywhere near this size; a larger one is the wrong file.
+/// The maximum size of an input file. API documents are far smaller, so a larger file is probably the wrong one.
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Reads the document at `path`; `-` is standard input.
@@ -21,8 +21,8 @@ pub(crate) fn read_document(path: &str) -> Result<Value, Failure> {
     parse_document(&text).map_err(|problem| Failure::usage(format!("{}: {problem}", shown(path))))
 }
 
-/// A value that was given, or is to be read from a file. The line break that an editor or `echo` leaves at the end is no
-/// part of a single line.
+/// Returns `given`, or else the content of `file` or standard input. A single line loses the trailing newline that an
+/// editor or `echo` adds.
 pub(crate) fn value_of(given: Option<String>, file: Option<&str>) -> Result<String, Failure> {
     if let Some(value) = given {
         return Ok(value);
@@ -32,7 +32,7 @@ pub(crate) fn value_of(given: Option<String>, file: Option<&str>) -> Result<Stri
     Ok(line.filter(|line| !line.contains('\n')).map_or_else(|| text.clone(), str::to_owned))
 }
 
-/// Reads a message from a document of which `path` is the origin.
+/// Parses a document into a message. `path` names the document in error messages.
 pub(crate) fn message_of<M: Described>(document: &Value, path: &str) -> Result<M, Failure> {
     json::from_value(document).map_err(|mistakes| Failure::usage(format!("{}:\n  {mistakes}", shown(path))))
 }
@@ -60,7 +60,7 @@ pub(crate) fn read_text(path: &str) -> Result<String, Failure> {
     decode(bytes).map_err(|problem| Failure::usage(format!("{}: {problem}", shown(path))))
 }
 
-/// Text as editors save it. Some put a mark before it that says how it is written, which is no part of it.
+/// Decodes UTF-8 or UTF-16 text, and strips the byte order mark that some editors write.
 fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> =
@@ -77,7 +77,7 @@ fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     }
 }
 
-/// JSON when it starts like an object or a list, YAML otherwise; in YAML `<<` merges in what was said elsewhere.
+/// Parses text as JSON if it starts with `{` or `[`, and otherwise as YAML, with `<<` merge keys applied.
 pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
     if text.trim().is_empty() {
         return Err("the document is empty".to_owned());
@@ -104,13 +104,14 @@ pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
     serde_yaml_ng::from_value(document).map_err(broken)
 }
 
-/// serde_yaml_ng scans a whole document before it checks the depth, which takes quadratic time in nested brackets.
+/// Rejects deeply nested YAML early. serde_yaml_ng scans a whole document before it checks the depth, which takes
+/// quadratic time in nested brackets.
 fn check_depth(text: &str) -> Result<(), String> {
     // libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
     let text = format!("{}\n", text.trim_start_matches('\u{feff}'));
     let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
     parser.set_input(text.as_bytes());
-    // Syntax errors are left to the parser that follows, which also stops there.
+    // Syntax errors are reported by serde_yaml_ng, which runs next and stops at the same error.
     while let Ok(Ok(event)) = catch_unwind(AssertUnwindSafe(|| parser.parse())) {
         match event.data {
             EventData::StreamEnd => break,

@@ -1,7 +1,8 @@
-//! Messages as the AWS-shaped JSON that people and deploy tools write and read, by a walk over the schema.
+//! Converts between protobuf messages and the AWS-style JSON that users and deployment tools read and write, by
+//! reflection.
 //!
-//! Members are camelCase, enums carry their AWS spelling, timestamps are RFC 3339, a message marked `bare_list` is a
-//! bare list. What is absent stays absent in both directions. A new message needs no code here.
+//! Field names are camelCase, enums use their AWS spelling, timestamps are RFC 3339, and a message marked `bare_list`
+//! is a plain array. Absent fields stay absent in both directions. A new message needs no code here.
 
 use std::sync::LazyLock;
 
@@ -21,12 +22,12 @@ pub(crate) use parse::Mistakes;
 pub(crate) use parse::from_value;
 pub(crate) use render::{render, to_value};
 
-/// A message that knows its own name in the schema.
+/// A protobuf message whose descriptor can be found in the schema by name.
 pub(crate) trait Described: Portable {
     /// The full name, such as `berth.ecs.v1.Task`.
     const NAME: &'static str;
 
-    /// The descriptor of the message.
+    /// Returns the descriptor of the message.
     fn described() -> MessageDescriptor {
         SCHEMA.pool.get_message_by_name(Self::NAME).expect("`Described::NAME` is a message of the schema")
     }
@@ -47,7 +48,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     Schema { pool, aws_name, bare_list }
 });
 
-/// How the AWS API spells an enum value; its own name where the schema says nothing.
+/// Returns the AWS spelling of an enum value, or its protobuf name if it has no `aws_name` option.
 fn spelling(value: &EnumValueDescriptor) -> String {
     match value.options().get_extension(&SCHEMA.aws_name).as_str() {
         Some(name) if !name.is_empty() => name.to_owned(),
@@ -55,7 +56,7 @@ fn spelling(value: &EnumValueDescriptor) -> String {
     }
 }
 
-/// True when the message stands for the list in its only member.
+/// Returns whether the message is written in JSON as the list in its only field.
 fn is_bare_list(message: &MessageDescriptor) -> bool {
     message.options().get_extension(&SCHEMA.bare_list).as_bool() == Some(true)
 }

@@ -1,4 +1,5 @@
-//! What tasks print: streams of chunks from the controllers, followed over broken connections, cut into lines.
+//! Container logs: streams chunks from the controllers, resumes after broken connections, and splits the chunks into
+//! lines.
 
 mod lines;
 mod stream;

@@ -1,7 +1,7 @@
-//! `berth`: the command line of a Berth cluster.
+//! `berth`: the Berth CLI.
 //!
-//! Parses the arguments, runs one command against any controller over gRPC, prints, and exits with a code that
-//! scripts can rely on. It knows the schema and nothing of how controllers and agents work.
+//! Parses the arguments, runs one command against any controller over gRPC, prints the result, and exits with a code
+//! that scripts can rely on. It depends on the API schema, but not on the internals of controllers and agents.
 #![forbid(unsafe_code)]
 
 mod api;
@@ -56,7 +56,7 @@ fn run(cli: Cli, output: Output) -> Result<Exit, Failure> {
         .build()
         .map_err(|error| Failure::usage(format!("starting: {error}")))?;
     let exit = runtime.block_on(cmd::run(cli.command, &context));
-    // A read of standard input may still block a thread of the runtime; nothing is lost by leaving it.
+    // Do not wait for the runtime's threads: one may still be blocked on standard input, and can safely be abandoned.
     runtime.shutdown_background();
     exit
 }

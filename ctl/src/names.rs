@@ -1,26 +1,26 @@
-//! Names and ARNs, shortened for people and completed for the API.
+//! Shortens and parses resource names, IDs and ARNs.
 
-/// How many digits of an id tables show: enough to be unique in practice, and accepted wherever an id is.
+/// The number of digits of an ID that tables show. It is unique in practice, and accepted wherever an ID is.
 pub(crate) const SHORT_ID: usize = 12;
 
-/// The last part of an ARN: a name, an id, or `family:revision`. Anything else is returned as it is.
+/// Returns the last part of an ARN: a name, an ID, or `family:revision`. Other text is returned unchanged.
 pub(crate) fn short(arn: &str) -> &str {
     arn.rsplit('/').next().unwrap_or(arn)
 }
 
-/// The beginning of an id, for a table.
+/// Returns the first [`SHORT_ID`] digits of the ID in an ARN, for display.
 pub(crate) fn short_id(arn: &str) -> &str {
     let id = short(arn);
     id.get(..SHORT_ID).unwrap_or(id)
 }
 
-/// The first digits of a digest, as Docker shows them.
+/// Returns the first digits of a digest, as Docker shows them.
 pub(crate) fn short_digest(digest: &str) -> &str {
     let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
     hex.get(..SHORT_ID).unwrap_or(hex)
 }
 
-/// The cluster that the ARN of a task, a service or an instance names.
+/// Returns the cluster name in the ARN of a cluster, task, service or container instance.
 pub(crate) fn cluster_of(arn: &str) -> Option<&str> {
     let resource = arn.strip_prefix("arn:")?.splitn(5, ':').nth(4)?;
     let mut parts = resource.split('/');
@@ -31,7 +31,8 @@ pub(crate) fn cluster_of(arn: &str) -> Option<&str> {
     }
 }
 
-/// `service/web` as `web`; kinds are what `-o name` of other tools puts in front.
+/// Strips a prefix in `kinds` from a name, so that `service/web` becomes `web`. Other tools print such prefixes with
+/// `-o name`.
 pub(crate) fn without_kind<'a>(name: &'a str, kinds: &[&str]) -> &'a str {
     match name.split_once('/') {
         Some((kind, rest)) if kinds.contains(&kind) => rest,
@@ -39,12 +40,12 @@ pub(crate) fn without_kind<'a>(name: &'a str, kinds: &[&str]) -> &'a str {
     }
 }
 
-/// The service whose task this is, from the task's group.
+/// Returns the service name in a task's group, or `None` if the task does not belong to a service.
 pub(crate) fn service_of_group(group: &str) -> Option<&str> {
     group.strip_prefix("service:")
 }
 
-/// True for the beginning of an id that is not a whole id, so that it has to be looked up.
+/// Returns whether `text` is an ID prefix, which must be resolved to a full ID.
 pub(crate) fn is_id_prefix(text: &str) -> bool {
     (4..32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

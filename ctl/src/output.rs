@@ -1,7 +1,7 @@
-//! The one door to standard output and standard error.
+//! The CLI's interface to standard output and standard error.
 //!
-//! Results go to standard output in the format that was asked for; everything said along the way goes to standard
-//! error, so that a script reads only what it asked for. A closed pipe ends the command without a word.
+//! Results go to standard output in the requested format. Progress and other messages go to standard error, so that
+//! scripts read only results. A closed pipe ends the command silently.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -16,32 +16,33 @@ use crate::failure::Failure;
 use crate::json::{self, Described};
 use crate::table::{Surface, Table};
 
-/// How results are written.
+/// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    // Plain comments: documented values would double the length of every help text.
-    // For people: aligned columns, as many as fit.
+    // These are not doc comments, because clap would add those to every help text and double its length.
+    //
+    // Aligned columns for human readers, as many as fit the terminal.
     Table,
-    // The same with every column.
+    // A table with all columns.
     Wide,
-    // As the AWS API shapes it.
+    // JSON in the shape of the AWS API.
     Json,
     Yaml,
-    // Only the names or ids, one a line.
+    // Only the names or IDs, one per line.
     Name,
 }
 
 /// When colours are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ColorChoice {
-    // On a terminal, unless NO_COLOR is set.
+    // Use colours on a terminal, unless `NO_COLOR` is set.
     Auto,
-    // Also into a pipe.
+    // Use colours even if the output is not a terminal.
     Always,
     Never,
 }
 
-/// Where and how this run prints.
+/// The output settings of one CLI invocation.
 #[derive(Clone, Debug)]
 pub(crate) struct Output {
     pub(crate) format: Format,
@@ -52,14 +53,14 @@ pub(crate) struct Output {
     live: bool,
 }
 
-/// A colour or weight, as a terminal writes it.
+/// A terminal text style: a colour or a font weight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ink {
     Bold,
     Dim,
     Red,
     Green,
-    /// One of six that are easy to tell apart, by number.
+    /// One of six easily distinguished colours, selected by index.
     Lane(usize),
 }
 
@@ -81,7 +82,7 @@ impl Ink {
 // === impl Output ===
 
 impl Output {
-    /// Looks at the terminal once.
+    /// Creates the output settings. The terminal's capabilities are detected once, here.
     pub(crate) fn new(format: Format, color: ColorChoice, quiet: bool) -> Self {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
             || std::env::var_os("TERM").is_some_and(|value| value == "dumb");
@@ -102,7 +103,7 @@ impl Output {
         }
     }
 
-    /// True when people read the result, not a program.
+    /// Returns whether the output format is a human-readable table.
     pub(crate) fn is_for_people(&self) -> bool {
         matches!(self.format, Format::Table | Format::Wide)
     }
@@ -112,27 +113,27 @@ impl Output {
         self.live && !self.quiet
     }
 
-    /// True with `--quiet`.
     pub(crate) fn is_quiet(&self) -> bool {
         self.quiet
     }
 
-    /// What tables are to be fitted to.
+    /// Returns the width and style with which tables are rendered.
     pub(crate) fn surface(&self) -> Surface {
         Surface { width: self.width, color: self.color, wide: self.format == Format::Wide }
     }
 
-    /// Text in an ink, for standard output.
+    /// Applies a style to text for standard output, if colours are enabled there.
     pub(crate) fn ink(&self, ink: Ink, text: &str) -> String {
         inked(self.color, ink, text)
     }
 
-    /// Text in an ink, for standard error.
+    /// Applies a style to text for standard error, if colours are enabled there.
     pub(crate) fn error_ink(&self, ink: Ink, text: &str) -> String {
         inked(self.error_color, ink, text)
     }
 
-    /// A result: a document for programs, names, or what `people` makes of it.
+    /// Prints a result in the selected format: `message` as JSON or YAML, `names` for `-o name`, or the text from
+    /// `people` for tables.
     pub(crate) fn result<M: Described>(
         &self,
         message: &M,
@@ -142,7 +143,7 @@ impl Output {
         self.document(&json::render(message), names, people)
     }
 
-    /// The same for anything that serialises.
+    /// Like [`Output::result`], but for any serialisable value.
     pub(crate) fn document(
         &self,
         document: &impl serde::Serialize,
@@ -162,7 +163,7 @@ impl Output {
         }
     }
 
-    /// A table, or a sentence on standard error when it has no rows.
+    /// Renders a table. If it has no rows, prints `when_empty` to standard error and returns an empty string.
     pub(crate) fn table(&self, table: &Table, when_empty: &str) -> String {
         if table.is_empty() {
             if !when_empty.is_empty() {
@@ -173,7 +174,7 @@ impl Output {
         table.render(self.surface())
     }
 
-    /// One record of a stream: a line of JSON, a YAML document, or what `people` makes of it.
+    /// Prints one record of a stream: as a line of JSON, as a YAML document, or as the text from `people`.
     pub(crate) fn record<M: Described>(
         &self,
         message: &M,
@@ -186,7 +187,7 @@ impl Output {
         }
     }
 
-    /// One value on a line of its own.
+    /// Prints a value as one line of JSON.
     pub(crate) fn json_line(&self, value: &impl serde::Serialize) -> Result<(), Failure> {
         let text =
             serde_json::to_string(value).map_err(|error| Failure::usage(format!("writing JSON: {error}")))?;
@@ -204,12 +205,12 @@ impl Output {
         Ok(text)
     }
 
-    /// A line on standard output.
+    /// Prints a line to standard output.
     pub(crate) fn line(&self, line: &str) -> Result<(), Failure> {
         self.text(&format!("{line}\n"))
     }
 
-    /// Text on standard output, as it is.
+    /// Prints text to standard output, without adding a newline.
     pub(crate) fn text(&self, text: &str) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
@@ -219,14 +220,14 @@ impl Output {
         }
     }
 
-    /// A remark on standard error; `--quiet` keeps it back.
+    /// Prints a message to standard error, unless `--quiet` is set.
     pub(crate) fn note(&self, line: &str) {
         if !self.quiet {
             self.say(line);
         }
     }
 
-    /// What went wrong and what to do about it, on standard error.
+    /// Prints a failure's message and hint to standard error.
     pub(crate) fn failure(&self, failure: &Failure) {
         if failure.silent {
             return;
@@ -237,13 +238,13 @@ impl Output {
         }
     }
 
-    /// Standard error may be closed as well; there is nobody left to tell.
+    /// Prints a line to standard error. Write errors are ignored, because there is nowhere else to report them.
     fn say(&self, line: &str) {
         let _ = writeln!(std::io::stderr().lock(), "{line}");
     }
 }
 
-/// A text that ends where its last line does, so that what follows starts on a line of its own.
+/// Appends a newline to non-empty text that lacks one.
 fn whole_lines(mut text: String) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');

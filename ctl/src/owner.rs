@@ -1,6 +1,6 @@
 //! The tag that assigns a secret, security group or load balancer to an ECS cluster.
 //!
-//! A key that is limited to a cluster may create and change only resources that have it.
+//! An access key that is limited to a cluster may create and change only resources that have this tag.
 
 use berth_proto::ec2::v1 as ec2;
 use berth_proto::elb::v2 as elb;
@@ -23,7 +23,7 @@ pub(crate) fn security_group(session: &Session) -> Vec<ec2::TagSpecification> {
     vec![ec2::TagSpecification { resource_type: Some("security-group".to_owned()), tags }]
 }
 
-/// The session may name its cluster by ARN.
+/// Returns the name of the session's cluster, which the session may hold as an ARN.
 fn cluster(session: &Session) -> Option<String> {
     session.cluster.rsplit('/').next().map(str::to_owned)
 }

@@ -1,7 +1,8 @@
-//! Profiles: which controllers, which access key, which cluster. Kept in `config.toml` of Berth's home.
+//! CLI profiles, which select the controllers, the access key and the ECS cluster. They are stored in `config.toml` in
+//! Berth's home directory.
 //!
-//! Flags and environment come before the profile, the profile before the defaults. A profile refers to the
-//! `admin.json` that `berth init` writes, or names its certificate authority and access key itself.
+//! Flags and environment variables override the profile, and the profile overrides the defaults. A profile either
+//! refers to the `admin.json` that `berth init` writes, or holds its own CA certificate and access key.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -13,48 +14,48 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, OrUsage as _};
 
-/// The port that controllers listen on unless told otherwise.
+/// The default port of controllers.
 pub(crate) const DEFAULT_PORT: u16 = 7400;
 
-/// The profile that is used, and made by `init`, when none is named.
+/// The name of the profile that commands use, and `berth init` creates, if no profile is named.
 pub(crate) const DEFAULT_PROFILE: &str = "default";
 
-/// The file with everything in it.
+/// The content of `config.toml`: all profiles, and the name of the current one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profiles {
-    /// The one used when none is named.
+    /// The profile to use if a command does not name one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
     #[serde(default)]
     pub(crate) profiles: BTreeMap<String, Profile>,
 }
 
-/// One way to reach a cluster.
+/// The settings for connecting to one installation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profile {
-    /// Controllers as HOST:PORT; any of them serves.
+    /// The controller addresses as `HOST:PORT`. Any controller can serve a request.
     pub(crate) endpoints: Vec<String>,
-    /// The `admin.json` that has the certificate authority and the access key.
+    /// The path of the `admin.json` that contains the CA certificate and the access key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) identity: Option<PathBuf>,
-    /// The certificate authority: a path, or the PEM text itself.
+    /// The CA certificate: a path, or the PEM text itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ca: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) access_key_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret_access_key: Option<String>,
-    /// The ECS cluster used when none is named.
+    /// The default ECS cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<String>,
-    /// The region used when none is named; without one it is the deployment's own.
+    /// The default region. `None` means the installation's home region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<String>,
 }
 
-/// What flags and environment say; each wins over the profile.
+/// Connection settings from flags and environment variables. Each overrides the profile's value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overrides {
     pub(crate) profile: Option<String>,
@@ -67,17 +68,17 @@ pub(crate) struct Overrides {
     pub(crate) region: Option<String>,
 }
 
-/// Everything needed to talk to a cluster.
+/// The resolved settings for connecting to an installation.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) endpoints: Vec<String>,
     pub(crate) ca_pem: Option<String>,
-    /// Id and secret.
+    /// The access key ID and the secret access key.
     pub(crate) access_key: Option<(String, String)>,
-    /// If the access key is a temporary one.
+    /// The session token of a temporary access key.
     pub(crate) session_token: Option<String>,
     pub(crate) cluster: String,
-    /// `None` is the deployment's own.
+    /// The region of requests. `None` means the installation's home region.
     pub(crate) region: Option<String>,
 }
 
@@ -88,7 +89,7 @@ impl Profiles {
         home.join("config.toml")
     }
 
-    /// The profiles of this home; none when there is no file yet.
+    /// Loads the profiles from `home`. A missing file counts as no profiles.
     pub(crate) fn load(home: &Path) -> Result<Self, Failure> {
         let path = Self::path(home);
         match std::fs::read_to_string(&path) {
@@ -98,7 +99,7 @@ impl Profiles {
         }
     }
 
-    /// Writes them back, so that a crash leaves either the old file or the new one.
+    /// Writes the profiles atomically, so that a crash leaves either the old file or the new one.
     pub(crate) fn store(&self, home: &Path) -> Result<(), Failure> {
         let path = Self::path(home);
         let writing = || format!("writing {}", path.display());
@@ -106,7 +107,8 @@ impl Profiles {
         write_private(&path, &text).or_usage(writing)
     }
 
-    /// The name of the profile in use, and the profile when there is one of that name.
+    /// Returns the name of the selected profile, and the profile if it exists. A missing profile is an error only if it
+    /// was `named`.
     pub(crate) fn select(&self, named: Option<&str>) -> Result<(String, Option<&Profile>), Failure> {
         if let Some(name) = named {
             return match self.profiles.get(name) {
@@ -118,7 +120,7 @@ impl Profiles {
         Ok((name.to_owned(), self.profiles.get(name)))
     }
 
-    /// The failure for a profile that does not exist.
+    /// Returns the failure for a profile that does not exist.
     pub(crate) fn no_such(&self, name: &str) -> Failure {
         let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
         let failure = Failure::usage(format!("there is no profile `{name}`"));
@@ -131,7 +133,7 @@ impl Profiles {
         ))
     }
 
-    /// How to reach the cluster, from overrides, profile and what lies in `home`.
+    /// Resolves the connection settings from the overrides, the selected profile and the files in `home`.
     pub(crate) fn connection(&self, overrides: &Overrides, home: &Path) -> Result<Connection, Failure> {
         let (_, profile) = self.select(overrides.profile.as_deref())?;
         let default_identity = home.join("admin.json");
@@ -205,7 +207,7 @@ fn load_identity(path: &Path) -> Result<AdminIdentity, Failure> {
     )
 }
 
-/// The PEM text, or that of the file which is named.
+/// Returns `ca` if it is PEM text, and otherwise reads the file that it names.
 fn pem(ca: &str, home: &Path) -> Result<String, Failure> {
     if ca.contains("-----BEGIN") {
         return Ok(ca.to_owned());
@@ -214,7 +216,7 @@ fn pem(ca: &str, home: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(&path).or_usage(|| format!("reading the CA certificate {}", path.display()))
 }
 
-/// `HOST:PORT`; a scheme is ignored and a missing port is the usual one.
+/// Normalises an endpoint to `HOST:PORT`. A scheme is ignored, and a missing port becomes the default port.
 pub(crate) fn normalise(endpoint: &str) -> Result<String, Failure> {
     let bare = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest).trim_end_matches('/');
     let (host, port) = match bare.rsplit_once(':') {
@@ -237,7 +239,7 @@ pub(crate) fn normalise(endpoint: &str) -> Result<String, Failure> {
     }
 }
 
-/// Berth's home: `$BERTH_HOME`, or `~/.config/berth`.
+/// Returns Berth's home directory: `$BERTH_HOME`, or `~/.config/berth`.
 pub(crate) fn home() -> Result<PathBuf, Failure> {
     if let Some(home) = std::env::var_os("BERTH_HOME").filter(|home| !home.is_empty()) {
         return Ok(PathBuf::from(home));
@@ -251,7 +253,7 @@ pub(crate) fn home() -> Result<PathBuf, Failure> {
     }
 }
 
-/// Writes a file that only its owner can read, in one step.
+/// Atomically writes a file that only its owner can read.
 pub(crate) fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     if let Some(parent) = path.parent() {

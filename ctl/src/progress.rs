@@ -1,4 +1,4 @@
-//! What is being waited for, on standard error: one redrawn line on a terminal, a line for each change elsewhere.
+//! Progress messages on standard error: one redrawn line on a terminal, and otherwise a new line for each change.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::output::{Ink, Output};
 use crate::time::span_ms;
 
-/// A wait that somebody may be watching.
+/// The progress display of a long-running operation.
 pub(crate) struct Progress {
     output: Output,
     bar: Option<ProgressBar>,
@@ -16,13 +16,13 @@ pub(crate) struct Progress {
     started: Instant,
 }
 
-/// Often enough to look alive, seldom enough not to be felt.
+/// The spinner's redraw interval: short enough to look animated, and long enough to cost little.
 const TICK: Duration = Duration::from_millis(100);
 
 // === impl Progress ===
 
 impl Progress {
-    /// Begins to show `message`.
+    /// Starts a progress display that shows `message`.
     pub(crate) fn start(output: &Output, message: &str) -> Self {
         let bar = output.is_live().then(|| {
             let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
@@ -36,12 +36,13 @@ impl Progress {
         progress
     }
 
-    /// Replaces what is shown; the same again is not shown twice.
+    /// Replaces the progress message. An unchanged message is not printed again.
     pub(crate) fn update(&mut self, message: &str) {
         self.update_all(&[message.to_owned()]);
     }
 
-    /// The same for several things: beside each other on a terminal; elsewhere a line for each that changed.
+    /// Shows several progress messages: side by side on a terminal, and otherwise as one line for each message that
+    /// changed.
     pub(crate) fn update_all(&mut self, messages: &[String]) {
         match &self.bar {
             Some(bar) => bar.set_message(messages.join("  ·  ")),
@@ -54,7 +55,7 @@ impl Progress {
         messages.clone_into(&mut self.last);
     }
 
-    /// A line that stays, above what is shown.
+    /// Prints a permanent line above the progress display.
     pub(crate) fn say(&self, line: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| self.output.note(line)),
@@ -62,7 +63,7 @@ impl Progress {
         }
     }
 
-    /// Runs `print` while the line is out of the way of standard output.
+    /// Hides the progress line while `print` runs, so that their output does not mix.
     pub(crate) fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.bar {
             Some(bar) => bar.suspend(print),
@@ -70,7 +71,7 @@ impl Progress {
         }
     }
 
-    /// Ends with good news, and how long it took.
+    /// Ends the progress display with a success message and the elapsed time.
     pub(crate) fn done(mut self, message: &str) {
         self.clear();
         let mark = self.output.error_ink(Ink::Green, "✓");
@@ -78,7 +79,7 @@ impl Progress {
         self.output.note(&format!("{mark} {message} {took}"));
     }
 
-    /// Ends without a word.
+    /// Removes the progress line without printing a message.
     pub(crate) fn clear(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();

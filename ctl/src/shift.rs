@@ -1,4 +1,4 @@
-//! How far the traffic of a service is on its way to another version, and how many requests each of both answers with an error.
+//! The progress of a deployment's traffic shift: each service revision's share of the traffic, and its error rate.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,26 +18,27 @@ use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
 
-/// Metrics are by the minute.
+/// The resolution of metrics, in seconds.
 const MINUTE_S: i64 = 60;
-/// How often a wait asks for them.
+/// How often the traffic shift status is refreshed during a wait.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// What revisions answered, by their ARNs.
+/// The request and error counts of service revisions, by ARN.
 pub(crate) type Answers = BTreeMap<String, Answered>;
 
-/// What a revision was asked, and how often it had an error.
+/// The number of requests that a service revision received, and how many of them got a 5xx response.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Answered {
     requests: f64,
     errors: f64,
 }
 
-/// What is said of services while one waits for them.
+/// A cache of each service's traffic shift status, for the progress line of a wait.
 #[derive(Debug, Default)]
 pub(crate) struct Shifts(BTreeMap<String, (Instant, String)>);
 
-/// What the revisions of a deployment answered since it began, as far as it moves traffic.
+/// Returns the request and error counts since a deployment began, for those of its revisions that have a traffic
+/// weight.
 pub(crate) async fn answers(
     session: &Session,
     deployment: &ServiceDeployment,
@@ -70,7 +71,7 @@ pub(crate) async fn answers(
     Ok(summed(&session.client.call(request).await?))
 }
 
-/// Those that share the traffic.
+/// Returns the revisions of a deployment that have a production traffic weight.
 fn revisions(deployment: &ServiceDeployment) -> impl Iterator<Item = &ServiceRevisionSummary> {
     let all = deployment.target_service_revision.iter().chain(&deployment.source_service_revisions);
     all.filter(|one| one.requested_production_traffic_weight.is_some())
@@ -112,7 +113,8 @@ fn summed(found: &GetMetricDataResponse) -> Answers {
     answers
 }
 
-/// `PRE_PRODUCTION_TRAFFIC_SHIFT, 5 % of requests (0.2 % of 1204 failed), 95 % before (0 % of 20461 failed)`.
+/// Formats a traffic shift, such as `PRE_PRODUCTION_TRAFFIC_SHIFT, 5 % of requests (0.2 % of 1204 failed), 95 % before
+/// (0 % of 20461 failed)`.
 fn told(deployment: &ServiceDeployment, answers: &Answers) -> String {
     let share = |one: &ServiceRevisionSummary, what: &str| {
         let answered = answers.get(one.arn()).filter(|answered| answered.requests > 0.0);
@@ -129,7 +131,7 @@ fn told(deployment: &ServiceDeployment, answers: &Answers) -> String {
 impl fmt::Display for Answered {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = 100.0 * self.errors / self.requests.max(1.0);
-        // One in a thousand is seen, and none is not called some.
+        // Round to two decimals, so that one error in a thousand is visible and no errors is exactly 0.
         let percent = (percent * 100.0).round() / 100.0;
         write!(formatter, "{percent} % of {}", self.requests)
     }
@@ -138,7 +140,8 @@ impl fmt::Display for Answered {
 // === impl Shifts ===
 
 impl Shifts {
-    /// What there is to say of a service beside its tasks: nothing unless its traffic moves.
+    /// Returns the traffic shift status to append to a service's progress line. It is empty unless a deployment is
+    /// shifting traffic.
     pub(crate) async fn of(&mut self, session: &Session, service: &Service, now_unix_ms: i64) -> String {
         let strategy = service.deployment_configuration.as_ref().map(|it| it.strategy()).unwrap_or_default();
         let is_rolling = matches!(strategy, DeploymentStrategy::Unspecified | DeploymentStrategy::Rolling);
@@ -149,7 +152,7 @@ impl Shifts {
         if let Some((_, said)) = self.0.get(name).filter(|(at, _)| at.elapsed() < PERIOD) {
             return said.clone();
         }
-        // It is said beside what one waits for, which goes on without it.
+        // The status is only informational, so an error must not end the wait.
         let said = said(session, name, now_unix_ms).await.unwrap_or_default();
         self.0.insert(name.to_owned(), (Instant::now(), said.clone()));
         said

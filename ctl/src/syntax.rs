@@ -1,4 +1,4 @@
-//! The small languages inside flags: `KEY=VALUE`, ports, placement, resources.
+//! Parsers for flag values: `KEY=VALUE` pairs, ports, placement rules and capacity providers.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::{
     PlacementConstraintType, PlacementStrategy, PlacementStrategyType, PortMapping, Tag, TransportProtocol,
 };
 
-/// `KEY=VALUE`, split at the first `=`.
+/// Parses `KEY=VALUE`, splitting at the first `=`.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -14,12 +14,12 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// A tag, as `KEY=VALUE`.
+/// Parses a tag from `KEY=VALUE`.
 pub(crate) fn tag(text: &str) -> Result<Tag, String> {
     key_value(text).map(|(key, value)| Tag { key: Some(key), value: Some(value) })
 }
 
-/// An environment variable, as `NAME=VALUE`; a bare `NAME` takes the value it has here.
+/// Parses an environment variable from `NAME=VALUE`. A bare `NAME` takes its value from the CLI's own environment.
 pub(crate) fn environment(text: &str) -> Result<KeyValuePair, String> {
     let (name, value) = match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), value.to_owned()),
@@ -35,7 +35,7 @@ pub(crate) fn environment(text: &str) -> Result<KeyValuePair, String> {
     Ok(KeyValuePair { name: Some(name), value: Some(value) })
 }
 
-/// A cluster setting, as `containerInsights=enabled`.
+/// Parses a cluster setting, such as `containerInsights=enabled`.
 pub(crate) fn cluster_setting(text: &str) -> Result<ClusterSetting, String> {
     let (name, value) = key_value(text)?;
     let known = ClusterSettingName::from_aws_name(&name).ok_or_else(|| {
@@ -44,7 +44,7 @@ pub(crate) fn cluster_setting(text: &str) -> Result<ClusterSetting, String> {
     Ok(ClusterSetting { name: Some(known.into()), value: Some(value) })
 }
 
-/// A published port: `80` (any host port), `8080:80`, `8053:53/udp`.
+/// Parses a port mapping: `80` (any host port), `8080:80` or `8053:53/udp`.
 pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, String> {
     let wrong =
         || format!("`{text}` is not a valid port: write CONTAINER, HOST:CONTAINER or HOST:CONTAINER/udp");
@@ -63,8 +63,8 @@ pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, String> {
     })
 }
 
-/// A placement strategy: `spread=zone`, `spread=attribute:rack`, `binpack=memory`, `random`, or as the AWS CLI writes
-/// it, `type=spread,field=attribute:rack`.
+/// Parses a placement strategy: `spread=zone`, `spread=attribute:rack`, `binpack=memory`, `random`, or the AWS CLI's
+/// form `type=spread,field=attribute:rack`.
 pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String> {
     let (kind, field) = type_and(text, "field");
     let known = PlacementStrategyType::from_aws_name(kind).ok_or_else(|| {
@@ -82,7 +82,7 @@ pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String
     Ok(PlacementStrategy { r#type: Some(known.into()), field })
 }
 
-/// A placement constraint: `distinctInstance`, `memberOf=EXPRESSION`, or `type=memberOf,expression=…`.
+/// Parses a placement constraint: `distinctInstance`, `memberOf=EXPRESSION`, or `type=memberOf,expression=…`.
 pub(crate) fn placement_constraint(text: &str) -> Result<PlacementConstraint, String> {
     let (kind, expression) = type_and(text, "expression");
     let known = PlacementConstraintType::from_aws_name(kind).ok_or_else(|| {
@@ -101,7 +101,7 @@ pub(crate) fn placement_constraint(text: &str) -> Result<PlacementConstraint, St
     Ok(PlacementConstraint { r#type: Some(known.into()), expression })
 }
 
-/// An item of a capacity provider strategy: `NAME`, `NAME:WEIGHT` or `NAME:WEIGHT:BASE`.
+/// Parses an item of a capacity provider strategy: `NAME`, `NAME:WEIGHT` or `NAME:WEIGHT:BASE`.
 pub(crate) fn capacity_provider(text: &str) -> Result<CapacityProviderStrategyItem, String> {
     let wrong = || format!("`{text}` is not NAME, NAME:WEIGHT or NAME:WEIGHT:BASE");
     let mut parts = text.splitn(3, ':');
@@ -111,7 +111,7 @@ pub(crate) fn capacity_provider(text: &str) -> Result<CapacityProviderStrategyIt
     Ok(CapacityProviderStrategyItem { capacity_provider: Some(name.to_owned()), weight, base })
 }
 
-/// Splits `KIND`, `KIND=REST` and `type=KIND,MEMBER=REST`. The rest may contain anything.
+/// Splits `KIND`, `KIND=REST` or `type=KIND,MEMBER=REST` into `KIND` and `REST`. `REST` may contain any characters.
 fn type_and<'a>(text: &'a str, member: &str) -> (&'a str, Option<&'a str>) {
     let Some(aws) = text.strip_prefix("type=") else {
         return match text.split_once('=') {

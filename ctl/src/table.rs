@@ -1,8 +1,8 @@
-//! Tables for people: plain columns, the less important ones left out when the terminal is narrow.
+//! Plain text tables. Less important columns are omitted when the terminal is narrow.
 
 use comfy_table::{Cell as TableCell, Color, ColumnConstraint, ContentArrangement, Table as Grid, presets};
 
-/// Rows of cells under titled columns.
+/// A table: rows of cells under titled columns.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     columns: Vec<Column>,
@@ -15,27 +15,27 @@ struct Column {
     keep: Keep,
 }
 
-/// When a column is shown.
+/// The condition under which a table column is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// However narrow the terminal is.
+    /// Always shown, however narrow the terminal is.
     Always,
-    /// While there is room; the highest number goes first.
+    /// Shown if the terminal is wide enough. The column with the highest number is dropped first.
     IfRoom(u8),
-    /// The same for the last column, which holds sentences: it takes what room is left, and wraps.
+    /// Like `IfRoom`, for a last column of sentences. It takes the remaining width, and wraps.
     Sentence(u8),
-    /// With `-o wide`.
+    /// Shown only with `-o wide`.
     Wide,
 }
 
-/// A piece of text and what it says about the health of things.
+/// A table cell: its text, and the tone that determines its colour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
     text: String,
     tone: Tone,
 }
 
-/// How good the news is.
+/// The kind of status that a cell shows, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
     Plain,
@@ -45,30 +45,30 @@ pub(crate) enum Tone {
     Quiet,
 }
 
-/// What is known about the place the table is printed to.
+/// The properties of the output to which a table is printed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Surface {
-    /// Columns of the terminal; `None`: as wide as it gets.
+    /// The terminal's width in characters. `None` means unlimited.
     pub(crate) width: Option<u16>,
     pub(crate) color: bool,
     pub(crate) wide: bool,
 }
 
-/// Less room than this does not help a sentence.
+/// The minimum useful width of a column that wraps sentences.
 const SENTENCE: usize = 24;
 
-/// Spaces between two columns.
+/// The number of spaces between two columns.
 const GAP: u16 = 2;
 
 // === impl Cell ===
 
 impl Cell {
-    /// A cell with a tone of its own.
+    /// Creates a cell with an explicit tone.
     pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
         Self { text: text.into(), tone }
     }
 
-    /// A status as ECS spells it, in the colour that such a status deserves.
+    /// Creates a cell for an ECS status, coloured according to that status.
     pub(crate) fn status(text: &str) -> Self {
         Self::toned(text, Tone::of_status(text))
     }
@@ -83,7 +83,7 @@ impl<T: Into<String>> From<T> for Cell {
 // === impl Tone ===
 
 impl Tone {
-    /// The tone of a status of a task, service, deployment, instance or cluster.
+    /// Returns the tone for the status of a task, service, deployment, instance or cluster.
     pub(crate) fn of_status(status: &str) -> Self {
         match status {
             "RUNNING" | "ACTIVE" | "HEALTHY" | "COMPLETED" | "PRIMARY" | "yes" | "running" | "SUCCESSFUL" => {
@@ -129,7 +129,7 @@ impl Tone {
 // === impl Table ===
 
 impl Table {
-    /// A table without rows.
+    /// Creates an empty table with these columns.
     pub(crate) fn new(columns: &[(&'static str, Keep)]) -> Self {
         let columns = columns.iter().map(|(title, keep)| Column { title, keep: *keep }).collect();
         Self { columns, rows: Vec::new() }
@@ -145,7 +145,7 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// The table as text, each line ended.
+    /// Renders the table as text. Every line ends with a newline.
     pub(crate) fn render(&self, surface: Surface) -> String {
         let shown = self.fitting(surface);
         let mut grid = Grid::new();
@@ -158,7 +158,7 @@ impl Table {
         let wraps = shown.iter().any(|index| matches!(self.columns[*index].keep, Keep::Sentence(_)));
         match surface.width.filter(|_| wraps) {
             Some(width) => grid.set_content_arrangement(ContentArrangement::Dynamic).set_width(width),
-            // What is still too wide is the terminal's to wrap: broken words are worse.
+            // Leave overlong lines for the terminal to wrap; breaking words inside cells would be harder to read.
             None => grid.set_content_arrangement(ContentArrangement::Disabled),
         };
         grid.set_header(shown.iter().map(|index| TableCell::new(self.columns[*index].title)));
@@ -179,7 +179,7 @@ impl Table {
         text
     }
 
-    /// The columns to show: all that were asked for, less those there is no room for.
+    /// Returns the indexes of the columns to show, after dropping those that do not fit the terminal.
     fn fitting(&self, surface: Surface) -> Vec<usize> {
         let asked = |column: &Column| surface.wide || column.keep != Keep::Wide;
         let mut shown: Vec<usize> =

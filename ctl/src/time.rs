@@ -1,10 +1,10 @@
-//! Times as people say them: `3m` ago, `--since 5m`, `14:03:22`.
+//! Formats and parses human-readable times and durations, such as `3m`, `1h30m` and `14:03:22`.
 
 use std::time::Duration;
 
 use prost_types::Timestamp;
 
-/// How long ago `time` was, in one unit.
+/// Formats the age of `time` in a single unit, such as `3m`. Returns an empty string for `None`.
 pub(crate) fn age(time: Option<&Timestamp>, now_unix_ms: i64) -> String {
     match time {
         Some(time) => span_ms(now_unix_ms.saturating_sub(unix_ms(time))),
@@ -12,7 +12,7 @@ pub(crate) fn age(time: Option<&Timestamp>, now_unix_ms: i64) -> String {
     }
 }
 
-/// A length of time in the unit that leaves one to three digits.
+/// Formats a duration in a single unit that needs at most three digits, such as `119s` or `47h`.
 pub(crate) fn span_ms(span_ms: i64) -> String {
     let seconds = span_ms.max(0) / 1_000;
     match seconds {
@@ -24,18 +24,18 @@ pub(crate) fn span_ms(span_ms: i64) -> String {
     }
 }
 
-/// Milliseconds since 1970.
+/// Converts a timestamp to milliseconds since the Unix epoch.
 pub(crate) fn unix_ms(time: &Timestamp) -> i64 {
     time.seconds.saturating_mul(1_000).saturating_add(i64::from(time.nanos / 1_000_000))
 }
 
-/// The time of day in UTC, for a line of a log: `14:03:22`.
+/// Formats the time of day in UTC for a log line, such as `14:03:22`.
 pub(crate) fn time_of_day(time: &Timestamp) -> String {
     let second = time.seconds.rem_euclid(86_400);
     format!("{:02}:{:02}:{:02}", second / 3_600, second / 60 % 60, second % 60)
 }
 
-/// Date and time to the second in UTC.
+/// Formats the date and time in UTC, to the second. Returns an empty string for `None`.
 pub(crate) fn date_time(time: Option<&Timestamp>) -> String {
     match time {
         Some(time) => Timestamp { seconds: time.seconds, nanos: 0 }.to_string(),
@@ -43,7 +43,7 @@ pub(crate) fn date_time(time: Option<&Timestamp>) -> String {
     }
 }
 
-/// Reads `90`, `90s`, `5m`, `1h30m`, `2d` or `250ms`; a bare number counts seconds.
+/// Parses a duration such as `90s`, `5m`, `1h30m`, `2d` or `250ms`. A bare number means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong = || format!("`{text}` is not a duration: write it as 90s, 5m or 1h30m");
     if let Ok(seconds) = text.parse::<u64>() {

@@ -1,4 +1,5 @@
-//! What people see of each noun: tables and descriptions. Pure functions of messages and the time.
+//! Human-readable tables and descriptions of each resource type, as pure functions of API messages and the current
+//! time.
 
 pub(crate) mod admin;
 pub(crate) mod alarm;
@@ -28,13 +29,13 @@ pub(crate) mod volume;
 
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, Tag};
 
-/// Tags as `key=value, key=value`.
+/// Formats tags as `key=value, key=value`.
 fn tags(tags: &[Tag]) -> String {
     let one = |tag: &Tag| format!("{}={}", tag.key(), tag.value());
     tags.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// A capacity provider strategy as `pool (weight 1, base 0), ...`.
+/// Formats a capacity provider strategy as `pool (weight 1, base 0), ...`.
 fn strategy(items: &[CapacityProviderStrategyItem]) -> String {
     let one = |item: &CapacityProviderStrategyItem| {
         format!("{} (weight {}, base {})", item.capacity_provider(), item.weight(), item.base())
@@ -42,7 +43,7 @@ fn strategy(items: &[CapacityProviderStrategyItem]) -> String {
     items.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// A count, or nothing where the API says nothing.
+/// Formats a count, or returns an empty string if the API did not report it.
 fn count(count: Option<i32>) -> String {
     count.map(|count| count.to_string()).unwrap_or_default()
 }

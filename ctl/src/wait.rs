@@ -1,4 +1,4 @@
-//! Waiting for things: how often to look, and what counts as done.
+//! Waiting for changes to complete: the polling interval, the `--wait` flags and the conditions for completion.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::time::parse_duration;
 pub(crate) mod machines;
 pub(crate) mod service;
 
-/// How often a wait looks: soon enough for a person, seldom enough for a controller.
+/// The polling interval while waiting: short enough to feel responsive, and long enough not to burden a controller.
 pub(crate) const POLL: Duration = Duration::from_millis(250);
 
-/// Whether and how long a change is waited for
+/// Options for waiting until a change completes
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Wait for completion and show progress

@@ -1,4 +1,5 @@
-//! The operations the command line uses: one row each.
+//! The table of API operations that the CLI uses. Each row gives the request, the response, the client method, and
+//! whether a retry is safe.
 
 use std::pin::Pin;
 
@@ -50,21 +51,20 @@ use crate::json::Described;
 
 type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
 
-/// A request with one answer.
+/// The request of a unary gRPC operation.
 pub(crate) trait Operation: Described + Clone {
-    /// What comes back.
     type Response: Described;
-    /// Whether the request may be sent twice.
+    /// Returns whether the request is safe to retry.
     fn repeat(&self) -> Repeat;
-    /// Sends it.
+    /// Sends the request once on `channel`.
     fn send(channel: Signed, request: Self) -> Answer<Self::Response>;
 }
 
-/// A request with a stream of answers.
+/// The request of a server-streaming gRPC operation.
 pub(crate) trait StreamOperation: Described + Clone {
-    /// What comes back, one after another.
+    /// The type of the streamed response messages.
     type Item: Described;
-    /// Opens the stream.
+    /// Sends the request on `channel`, and returns the response stream.
     fn open(channel: Signed, request: Self) -> Answer<tonic::Streaming<Self::Item>>;
 }
 
@@ -124,7 +124,7 @@ fn never<R>(_: &R) -> Repeat {
     Repeat::Unsafe
 }
 
-/// A forced deployment that is asked for twice is done twice.
+/// Treats `UpdateService` as safe to retry unless it forces a deployment, because a retry would force a second one.
 fn unless_forced(request: &ecs::UpdateServiceRequest) -> Repeat {
     if request.force_new_deployment() { Repeat::Unsafe } else { Repeat::Safe }
 }
@@ -161,7 +161,7 @@ streams! { VolumesClient:
     volume::BackupVolumeRequest => volume::ArchiveChunk, by backup_volume;
 }
 
-// Registering twice makes two revisions.
+// `RegisterTaskDefinition` is not safe to retry: each call creates a revision.
 operations! { ecs, TaskDefinitionsClient:
     RegisterTaskDefinitionRequest => RegisterTaskDefinitionResponse by register_task_definition, never;
     DescribeTaskDefinitionRequest => DescribeTaskDefinitionResponse by describe_task_definition, safe;
@@ -171,7 +171,7 @@ operations! { ecs, TaskDefinitionsClient:
     DeleteTaskDefinitionsRequest => DeleteTaskDefinitionsResponse by delete_task_definitions, safe;
 }
 
-// Running is safe because this client always sends a client token; starting has none.
+// `RunTask` is safe to retry because this client always sends a client token. `StartTask` has no client token.
 operations! { ecs, TasksClient:
     RunTaskRequest => RunTaskResponse by run_task, safe;
     StartTaskRequest => StartTaskResponse by start_task, never;
@@ -180,7 +180,7 @@ operations! { ecs, TasksClient:
     ListTasksRequest => ListTasksResponse by list_tasks, safe;
 }
 
-// Creating is safe for the same reason.
+// `CreateService` is safe to retry because this client always sends a client token.
 operations! { ecs, ServicesClient:
     CreateServiceRequest => CreateServiceResponse by create_service, safe;
     DescribeServicesRequest => DescribeServicesResponse by describe_services, safe;
@@ -189,7 +189,7 @@ operations! { ecs, ServicesClient:
     DeleteServiceRequest => DeleteServiceResponse by delete_service, safe;
 }
 
-// A continued deployment does not wait any more, a stopped one cannot be stopped again: the second call is refused.
+// Stopping and continuing a deployment are not safe to retry: if the first call succeeded, the second is rejected.
 operations! { ecs, ServiceDeploymentsClient:
     ListServiceDeploymentsRequest => ListServiceDeploymentsResponse by list_service_deployments, safe;
     DescribeServiceDeploymentsRequest => DescribeServiceDeploymentsResponse by describe_service_deployments, safe;
@@ -198,7 +198,7 @@ operations! { ecs, ServiceDeploymentsClient:
     ContinueServiceDeploymentRequest => ContinueServiceDeploymentResponse by continue_service_deployment, never;
 }
 
-// What is updated again is as it was.
+// Updating an Express service is idempotent, so it is safe to retry.
 operations! { ecs, ExpressGatewayServicesClient:
     CreateExpressGatewayServiceRequest => CreateExpressGatewayServiceResponse by create_express_gateway_service, never;
     DescribeExpressGatewayServiceRequest => DescribeExpressGatewayServiceResponse by describe_express_gateway_service, safe;
@@ -260,7 +260,7 @@ operations! { iam, SimulationsClient:
 }
 described! { "berth.iam.v1", iam: SimulatePrincipalPolicyRequest, SimulatePolicyResponse }
 
-// What is registered or put again is as it was.
+// Registering a scalable target and putting a scaling policy are idempotent, so they are safe to retry.
 operations! { autoscaling, ScalableTargetsClient:
     RegisterScalableTargetRequest => RegisterScalableTargetResponse by register_scalable_target, safe;
     DeregisterScalableTargetRequest => DeregisterScalableTargetResponse by deregister_scalable_target, never;
@@ -286,7 +286,7 @@ operations! { cloudwatch, AlarmsClient:
     DeleteAlarmMuteRuleRequest => DeleteAlarmMuteRuleResponse by delete_alarm_mute_rule, safe;
 }
 
-// What is made twice is made once.
+// The ELB create operations are idempotent, so they are safe to retry.
 operations! { elb, LoadBalancersClient:
     CreateLoadBalancerRequest => CreateLoadBalancerResponse by create_load_balancer, safe;
     DescribeLoadBalancersRequest => DescribeLoadBalancersResponse by describe_load_balancers, safe;
@@ -336,7 +336,7 @@ operations! { secretsmanager, SecretsClient:
     RestoreSecretRequest => RestoreSecretResponse by restore_secret, safe;
 }
 
-// Moving tasks twice may move more of them.
+// `Rebalance` is safe to retry only as a dry run, because a second call may move more tasks.
 operations! { scheduler, SchedulerClient:
     ExplainRequest => ExplainResponse by explain, safe;
     DrainInstancesRequest => DrainInstancesResponse by drain_instances, safe;

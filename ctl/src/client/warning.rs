@@ -3,7 +3,8 @@
 use std::io::Write as _;
 use std::sync::Once;
 
-/// The message of a response. Only the first warning of a run is printed, because every page repeats it.
+/// Returns the message of a response, and prints its warning, if any. Only the first warning of a run is printed,
+/// because every page repeats it.
 pub(super) fn report<T>(response: tonic::Response<T>) -> T {
     static PRINTED: Once = Once::new();
     if let Some(text) = response.metadata().get("berth-warning").and_then(|text| text.to_str().ok()) {

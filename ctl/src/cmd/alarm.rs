@@ -1,4 +1,4 @@
-//! `berth alarm`: metrics that are watched.
+//! `berth alarm`: manages CloudWatch alarms.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::failure::{Exit, Failure};
 use crate::time::parse_duration;
 use crate::view;
 
-/// Both kinds; without them only one comes.
+/// Both alarm types. A request that does not list them returns only metric alarms.
 const KINDS: [&str; 2] = ["MetricAlarm", "CompositeAlarm"];
-/// How much of its past an alarm is described with.
+/// The number of history items that `berth alarm describe` shows for each alarm.
 const HISTORY: i32 = 20;
 
-/// Alarms: metrics that are watched
+/// Manage alarms
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Alarms can roll back deployments and trigger step scaling. See docs/logs-and-metrics.md.
@@ -71,7 +71,7 @@ pub(crate) enum Alarm {
     },
 }
 
-/// What is watched, and from where on it is too much or too little.
+/// Create or update a metric alarm
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// The alarm
@@ -147,7 +147,7 @@ impl Create {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let series = self.of.series(session, self.metric);
         let operator = if self.above.is_some() { "GreaterThanThreshold" } else { "LessThanThreshold" };
-        // Percentiles, such as p99, are in a member of their own.
+        // Percentiles, such as p99, go into the separate `extended_statistic` field.
         let (extended, plain) = Some(self.stat).into_iter().partition(|stat| stat.starts_with('p'));
         let (extended, plain): (Vec<String>, Vec<String>) = (extended, plain);
         let request = PutMetricAlarmRequest {
@@ -173,19 +173,19 @@ impl Create {
     }
 }
 
-/// The rule by which this command line mutes an alarm.
+/// Returns the name of the mute rule that the CLI creates for an alarm.
 fn rule_of(alarm: &str) -> String {
     format!("mute {alarm}")
 }
 
 async fn mute(context: &Context, session: &Session, name: String, time: Duration) -> Result<(), Failure> {
     let minutes = time.as_secs().div_ceil(60).max(1);
-    // From the present minute on.
+    // Start the mute at the beginning of the current minute.
     let now = Timestamp { seconds: context.now_unix_ms().div_euclid(60_000) * 60, nanos: 0 };
     let begin = now.to_string();
     let schedule = Schedule {
         expression: Some(format!("at({})", begin.get(..16).unwrap_or(&begin))),
-        // The present minute has begun already.
+        // Add a minute, because part of the current minute has already passed.
         duration: Some(format!("PT{}M", minutes + 1)),
         timezone: None,
     };
@@ -223,7 +223,7 @@ async fn describe(context: &Context, session: &Session, names: Vec<String>) -> R
     context.output.result(&found, || known.clone(), || render_all(&all, context.output.surface()))
 }
 
-/// Every page of alarms.
+/// Fetches all pages of the matching alarms.
 async fn all(
     session: &Session,
     alarm_names: Vec<String>,

@@ -111,7 +111,7 @@ impl Apply {
         if self.print_config {
             return print(context, &project.printable());
         }
-        // Errors in the files are reported even when no cluster is reachable.
+        // Map the project offline first, so that errors in the files are reported even when no cluster is reachable.
         let offline =
             compose::Target { may_build: !self.no_build, ..compose::Target::new(&project.given_name) };
         build::check(&compose::read(&project, &offline).map_err(|errors| invalid(&errors))?)?;
@@ -135,12 +135,12 @@ impl Apply {
     }
 
     fn options(&self, only_text: Option<String>, stdin: Option<String>) -> load::Options {
-        // `--name` accepts more than Compose does.
+        // `--name` accepts names that Compose would reject, so normalise those.
         let name = self.name.as_ref().map(|name| {
             let plain = manifest::plain_name(name);
             if name.replace('_', "-") == plain { name.clone() } else { plain }
         });
-        // A pipe cannot be read a second time.
+        // A pipe cannot be read twice, so pass on the text that was already read.
         let piped = only_text.filter(|_| self.file.iter().all(|file| !Path::new(file).is_file()));
         load::Options {
             files: if piped.is_some() {
@@ -155,7 +155,8 @@ impl Apply {
         }
     }
 
-    /// The name of a manifest. Earlier releases named Compose projects this way too.
+    /// Returns a manifest's normalised name, from `--name`, the document or its directory. Earlier releases named
+    /// Compose projects this way too.
     fn plain_name(&self, document: Option<&serde_json::Value>) -> String {
         let folder = || {
             let file =

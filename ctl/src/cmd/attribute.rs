@@ -1,4 +1,4 @@
-//! `berth instance attribute`: what placement constraints and strategies look at.
+//! `berth instance attribute`: manages the container instance attributes that placement constraints and strategies use.
 
 use berth_proto::ecs::v1::{
     Attribute as Message, DeleteAttributesRequest, ListAttributesRequest, ListAttributesResponse,
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::json::Described;
 use crate::view;
 
-/// The attributes that placement looks at
+/// Manage the instance attributes that task placement uses
 #[derive(Debug, Subcommand)]
 pub(crate) enum Attribute {
     /// Set attributes of an instance
@@ -77,7 +77,7 @@ impl Attribute {
     }
 }
 
-/// `NAME=VALUE` and `NAME` as attributes of one instance.
+/// Converts `NAME=VALUE` and `NAME` arguments to attributes of one container instance.
 async fn of_instance(session: &Session, instance: String, texts: &[String]) -> Result<Vec<Message>, Failure> {
     let target_id = api::whole_instance_ids(session, &[instance]).await?.pop();
     let one = |text: &String| {

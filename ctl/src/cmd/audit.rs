@@ -1,4 +1,4 @@
-//! `berth audit`: who changed or read what, and who was denied.
+//! `berth audit`: shows the audit trail of changes, reads and denied calls.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::time::parse_duration;
 pub(crate) mod activity;
 pub(crate) mod suggest;
 
-/// The most that LookupEvents returns at a time.
+/// The maximum number of events that one `LookupEvents` call returns.
 const PAGE: usize = 50;
 
 /// Show the audit trail, newest first
@@ -131,7 +131,7 @@ impl Audit {
     }
 }
 
-/// The event source of an action's prefix.
+/// Returns the CloudTrail event source for the service prefix of an action, such as `ecs`.
 fn event_source(service: &str) -> String {
     match service {
         "berth" => service.to_owned(),
@@ -140,7 +140,7 @@ fn event_source(service: &str) -> String {
     }
 }
 
-/// Callers choose much of what is in a record, so control characters do not reach the terminal.
+/// Replaces control characters, so that text which API callers put into an audit record cannot control the terminal.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
@@ -184,7 +184,7 @@ fn table(records: &[Value]) -> Table {
     table
 }
 
-/// The first resource without the start of its ARN, and how many others there are.
+/// Formats a record's resources: the first one without its ARN prefix, and the number of others.
 fn resources(record: &Value) -> String {
     let first = text(&record["resources"][0]["ARN"]);
     let short = first.splitn(6, ':').last().unwrap_or_default();

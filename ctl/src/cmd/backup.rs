@@ -1,4 +1,4 @@
-//! `berth backup`: the state of the cluster as a file.
+//! `berth backup`: saves the cluster state to a file, and inspects backup files.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Write as _};
@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _, from_status};
 use crate::time::date_time;
 
-/// Backups: the state of the cluster as a file
+/// Back up the cluster state
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 A backup contains the replicated state, including encrypted secrets and access keys, but no container logs,
@@ -44,7 +44,7 @@ pub(crate) enum Backup {
     },
 }
 
-/// A backup as `inspect` and `save` show it.
+/// The summary of a backup that `inspect` and `save` print.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Report<'a> {
@@ -53,7 +53,7 @@ struct Report<'a> {
     taken_at: String,
     #[serde(flatten)]
     header: Header,
-    /// Fewer than the header's `blobs` if some were missing from the blob store.
+    /// The number of blobs in the backup file. Less than the header's `blobs` if some were missing from the blob store.
     included_blobs: u64,
 }
 
@@ -71,7 +71,7 @@ impl Backup {
     }
 }
 
-/// Writes a backup beside the file and puts it in its place once it is verified.
+/// Downloads a backup to a temporary file, verifies it, and then renames it to `file`.
 async fn save<'a>(context: &Context, file: &'a Path, images: bool) -> Result<Report<'a>, Failure> {
     let draft = file.with_added_extension("tmp");
     let saved = async {
@@ -90,7 +90,7 @@ async fn save<'a>(context: &Context, file: &'a Path, images: bool) -> Result<Rep
 async fn download(context: &Context, to: &Path, include_images: bool) -> Result<(), Failure> {
     let mut parts = context.connect()?.client.open(SaveBackupRequest { include_images }).await?;
     let writing = || format!("writing {}", to.display());
-    // It has sealed secrets and the names of everything.
+    // Only the owner may read the file, because a backup contains sealed secrets and the names of all resources.
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(to).or_usage(writing)?;
     while let Some(part) = parts.message().await.map_err(|status| from_status(&status))? {

@@ -23,7 +23,8 @@ mod settings;
 mod template;
 mod update;
 
-/// Machines take seconds to minutes, and each request computes a plan.
+/// The polling interval while waiting for a group. Machines take seconds to minutes to change, and each request
+/// computes a plan.
 const POLL: Duration = Duration::from_millis(500);
 
 /// Manage groups of machines that grow and shrink with their tasks
@@ -112,7 +113,7 @@ impl Capacity {
     }
 }
 
-/// The response has no `group` if there is none of this name.
+/// Describes a capacity group. The response has no `group` if no group has this name.
 async fn describe(session: &Session, name: &str) -> Result<pb::DescribeCapacityGroupResponse, Failure> {
     session.client.call(pb::DescribeCapacityGroupRequest { name: name.to_owned() }).await
 }
@@ -130,14 +131,14 @@ fn not_found(name: &str) -> Failure {
         .hint("`berth capacity list --all-clusters` shows the groups")
 }
 
-/// Prints the result of a change.
+/// Prints a capacity group after it was changed.
 async fn show(context: &Context, session: &Session, name: &str) -> Result<(), Failure> {
     let (group, response) = existing(session, name).await?;
     let table = view::table(&[group], context.now_unix_ms());
     context.output.result(&response, || vec![name.to_owned()], || context.output.table(&table, ""))
 }
 
-/// Shows a group's progress until `outcome` returns a closing line or fails.
+/// Polls a group and shows its progress, until `outcome` returns a final message or an error.
 async fn wait(
     context: &Context,
     session: &Session,

@@ -1,4 +1,4 @@
-//! `berth check`: which resources of a Terraform plan Berth has.
+//! `berth check`: reports which resources of a Terraform plan Berth supports.
 
 use std::io::Read;
 
@@ -13,7 +13,7 @@ mod plan;
 
 use plan::{Finding, Support};
 
-/// A plan has the configuration and two states, so it is far larger than other input.
+/// The maximum size of a plan. A plan contains the configuration and two states, so it is far larger than other input.
 const PLAN_BYTES: u64 = 256 << 20;
 
 /// List which resources of a Terraform plan are supported

@@ -1,4 +1,4 @@
-//! `berth cluster`: the names that group everything else.
+//! `berth cluster`: manages ECS clusters.
 
 use berth_proto::ecs::v1::{
     Cluster as ClusterMessage, ClusterServiceConnectDefaultsRequest, ClusterSetting, CreateClusterRequest,
@@ -13,7 +13,7 @@ use crate::failure::{Exit, Failure};
 use crate::syntax;
 use crate::view;
 
-/// Clusters: the names that group everything else
+/// Manage clusters
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     /// Create a cluster if it does not exist
@@ -38,7 +38,7 @@ pub(crate) enum Cluster {
     },
 }
 
-/// Make a cluster
+/// Create a cluster if it does not exist
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// Cluster name: letters, digits, - and _

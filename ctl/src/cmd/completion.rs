@@ -1,4 +1,4 @@
-//! `berth completion`: the script that teaches a shell this command line.
+//! `berth completion`: prints a shell completion script.
 
 use clap::{Args, CommandFactory as _, ValueEnum};
 use clap_complete::Shell;

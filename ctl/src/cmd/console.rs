@@ -1,4 +1,4 @@
-//! `berth console`: the pages that every controller serves, opened by somebody who is logged in.
+//! `berth console`: opens the web console, which every controller serves, with a login link.
 
 use std::io::IsTerminal as _;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::profile::Profiles;
 
-/// Open the console, logged in
+/// Open the web console and log in
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The login link is valid once, for one minute. You can open it on any machine that reaches the controller.
@@ -30,13 +30,14 @@ pub(crate) struct Console {
     no_browser: bool,
 }
 
-/// How long the address logs in.
+/// How long the login link is valid.
 const LINK_DURATION: Duration = Duration::from_secs(60);
 
-/// From the port of a controller to that of its AWS API, unless somebody chose them: early releases do not tell.
+/// The default offset from a controller's port to the port of its AWS API. Used for early releases, which do not report
+/// the API's address.
 const PORTS_ABOVE: u16 = 2;
 
-/// What opens a page, on Linux and on macOS.
+/// The commands that open a URL in a browser, on Linux and on macOS.
 const OPENERS: [&str; 2] = ["xdg-open", "open"];
 
 // === impl Console ===
@@ -68,7 +69,7 @@ impl Console {
     }
 }
 
-/// Where the controller that told this can be looked at from here.
+/// Returns the base URL of the console and the AWS API, from a controller's `ListControllers` response.
 pub(super) fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<String, Failure> {
     let endpoint = endpoints.first().map_or("", String::as_str);
     if told.aws_address.is_empty() {
@@ -95,7 +96,7 @@ fn is_loopback(address: &str) -> bool {
     host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Where there is no browser, the address that was printed has to do.
+/// Tries to open `address` in a browser. Failures are ignored, because the link has already been printed.
 fn open(address: &str) {
     let _ = OPENERS.iter().any(|opener| {
         let mut command = Command::new(opener);

@@ -1,4 +1,4 @@
-//! `berth controller`: who decides.
+//! `berth controller`: lists and removes controllers, and resets the cluster time.
 
 use berth_proto::admin::v1::{ListControllersRequest, RemoveControllerRequest, ResetClusterTimeRequest};
 use clap::Subcommand;
@@ -8,7 +8,7 @@ use crate::failure::{Exit, Failure};
 use crate::time::date_time;
 use crate::view;
 
-/// Controllers: who decides
+/// Manage controllers
 #[derive(Debug, Subcommand)]
 pub(crate) enum Controller {
     /// List controllers and show the leader

@@ -1,4 +1,4 @@
-//! `berth cp`: files into a container of a task, or out of it.
+//! `berth cp`: copies files to or from a container of a task.
 
 use std::path::{Path, PathBuf};
 
@@ -16,13 +16,13 @@ use crate::failure::{Exit, Failure, OrUsage as _};
 mod pack;
 mod unpack;
 
-/// Chunks of an archive between the files and the connection.
+/// The capacity, in archive chunks, of the channel between file I/O and the connection.
 const CHUNKS: usize = 16;
 
-/// A tar archive on standard input or standard output.
+/// The path argument that means a tar archive on standard input or standard output.
 const STREAM: &str = "-";
 
-/// Copy files into a container of a task, or out of it
+/// Copy files to or from a container of a task
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Directories are copied recursively. If the destination is an existing directory, the source is copied into
@@ -41,7 +41,7 @@ pub(crate) struct Cp {
     of: Of,
 }
 
-/// One end of a copy.
+/// The source or the destination of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
     Here(PathBuf),
@@ -57,12 +57,12 @@ impl Place {
             return Self::Stream;
         }
         match text.split_once(':') {
-            // An ARN has colons of its own; its task is followed by the last one.
+            // An ARN contains colons, so the path starts after the last colon.
             Some(("arn", _)) => match text.rsplit_once(':') {
                 Some((task, path)) => Self::There { task: task.to_owned(), path: path.to_owned() },
                 None => Self::Here(text.into()),
             },
-            // A path in which a colon follows a slash is a path here, as scp has it.
+            // As in scp, an argument with a slash before its first colon is a local path.
             Some((task, path)) if !task.is_empty() && !task.contains('/') => {
                 Self::There { task: task.to_owned(), path: path.to_owned() }
             }
@@ -116,7 +116,7 @@ impl Cp {
                     break;
                 }
             }
-            // What did not get packed ends the copy, rather than pass for the whole of it.
+            // If packing failed, abort the copy, so that a partial archive is not taken for a complete one.
             packed.await.or_usage(|| "packing".to_owned())??;
             inlet.send(Input::End(true)).await;
             Ok(())
@@ -131,7 +131,8 @@ impl Cp {
     }
 }
 
-/// Both at once: what is refused is told though not all was sent, and the answer is waited for once it was.
+/// Sends an archive while waiting for the response, so that a rejection is reported even before the upload has
+/// finished.
 async fn exchange(
     sent: impl Future<Output = Result<(), Failure>>,
     answer: impl Future<Output = Result<i32, Failure>>,
@@ -139,15 +140,15 @@ async fn exchange(
     let mut answer = std::pin::pin!(answer);
     tokio::select! {
         biased;
-        // Cancel-safe: it is polled in place, and goes on below.
+        // Cancel-safe: the future is pinned, and is awaited again below.
         answer = &mut answer => return answer.map(|_| Exit::Success),
-        // Not cancel-safe, and need not be: it has ended.
+        // Not cancel-safe, but the upload is only dropped once the response has arrived.
         sent = sent => sent?,
     }
     answer.await.map(|_| Exit::Success)
 }
 
-/// An archive from standard input.
+/// Sends a tar archive from standard input to the container.
 async fn pass_on((inlet, mut outlet): (Inlet, Outlet)) -> Result<Exit, Failure> {
     let sent = async {
         let mut stdin = tokio::io::stdin();
@@ -168,7 +169,7 @@ async fn pass_on((inlet, mut outlet): (Inlet, Outlet)) -> Result<Exit, Failure> 
     exchange(sent, written(&mut outlet)).await
 }
 
-/// The exit code, once all is done.
+/// Waits until the operation in the container has finished, and returns its exit code.
 async fn written(outlet: &mut Outlet) -> Result<i32, Failure> {
     loop {
         if let Some(code) = outlet.next().await?.exit_code {
@@ -177,7 +178,7 @@ async fn written(outlet: &mut Outlet) -> Result<i32, Failure> {
     }
 }
 
-/// An archive, to where it is wanted.
+/// Receives a tar archive from the container, and unpacks it locally or writes it to standard output.
 async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Place) -> Result<Exit, Failure> {
     let Place::Here(local) = to else {
         let mut stdout = tokio::io::stdout();
@@ -199,7 +200,7 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
             if output.exit_code.is_some() {
                 return Ok(());
             }
-            // Who does not take it says why.
+            // The unpacking thread has stopped; its error is reported below.
             if sender.send(Ok(output.bytes)).await.is_err() {
                 return Ok(());
             }
@@ -221,12 +222,12 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
     Ok(Exit::Success)
 }
 
-/// Containers have no current directory for copies: paths begin at the root.
+/// Makes a container path absolute. A copy has no working directory, so relative paths start at the root.
 fn rooted(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
-/// The directory of a path, and the name in it.
+/// Splits a container path into its parent directory and its file name.
 fn split(path: &str) -> (String, PathBuf) {
     let path = path.trim_end_matches('/');
     match path.rsplit_once('/') {
@@ -236,7 +237,7 @@ fn split(path: &str) -> (String, PathBuf) {
     }
 }
 
-/// What a path here is called, also when it is `.`.
+/// Returns the file name of a local path, resolving paths such as `.` first.
 fn own_name(local: &Path) -> Result<PathBuf, Failure> {
     let named = match local.file_name() {
         Some(name) => return Ok(name.into()),

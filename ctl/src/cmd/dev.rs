@@ -1,4 +1,4 @@
-//! `berth dev`: a whole cluster on this machine.
+//! `berth dev`: runs a development cluster on the local machine.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,7 +42,7 @@ enum Verb {
     Status(Place),
 }
 
-/// Where the state of the cluster is
+/// The state directory of the dev cluster
 #[derive(Clone, Debug, Args)]
 struct Place {
     /// State directory [default: ~/.config/berth/dev, or dev in $BERTH_HOME]
@@ -84,10 +84,10 @@ fn odd(text: &str) -> Result<usize, String> {
     }
 }
 
-/// How often a cluster in the foreground is looked at.
+/// How often the processes of a foreground dev cluster are checked.
 const WATCH: Duration = Duration::from_millis(500);
 
-/// A process as it is shown.
+/// One process in the output of `berth dev status`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Shown<'a> {
@@ -137,13 +137,14 @@ impl Up {
         let mut begun = Vec::new();
         let started = tokio::select! {
             started = dev::up(context, &dir, &wanted, &mut begun) => started,
-            // Not cancel-safe, and need not be: what was started is in the state, and stopped from there.
+            // `dev::up` is not cancel-safe, but it records the processes that it starts in the state file, and they are
+            // stopped below.
             () = stop_signal() => Err(Failure::wait_failed("interrupted while starting")),
         };
         let mut state = match started {
             Ok(state) => state,
             Err(failure) => {
-                // What ran before goes on running; only what was begun here is taken back.
+                // Stop only the processes that this command started. Those that were already running continue.
                 if let Ok(Some(mut state)) = State::load(&dir) {
                     dev::stop_processes(&mut state, &dir, |member| begun.contains(&member.name)).await?;
                 }
@@ -181,14 +182,14 @@ The profile `dev` is the current one. Try:
   berth instance list
   berth events -f";
 
-/// Until somebody wants it to end, or a process has.
+/// Waits for a stop signal (returns `None`) or for a process of the dev cluster to exit (returns the failure).
 async fn watch(state: &State, dir: &Path) -> Option<Failure> {
     let mut look = tokio::time::interval(WATCH);
     loop {
         tokio::select! {
-            // Cancel-safe: a signal that comes later is seen later.
+            // Cancel-safe: the next iteration listens for signals again.
             () = stop_signal() => return None,
-            // Cancel-safe: a tick that was missed comes again.
+            // Cancel-safe: a cancelled wait consumes no tick.
             _ = look.tick() => {
                 if let Some(failure) = dev::first_ended(state, dir) {
                     return Some(failure);

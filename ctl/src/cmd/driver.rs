@@ -70,14 +70,14 @@ impl Check {
         let (mut interrupt, mut terminate) =
             (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         let stop = async {
-            // Both are cancel safe.
+            // Receiving either signal is cancel-safe.
             tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
             output.note("Interrupted. Deleting the machines.");
         };
         let mut steps = Vec::new();
         let mut report = |step: Step| {
             if output.is_for_people() {
-                // The machines must be deleted even if nobody reads the output.
+                // Ignore write errors: the test machines must be deleted even if standard output is closed.
                 let _ = output.line(&line(&step, output));
             }
             let Step { rule, problem, elapsed } = step;

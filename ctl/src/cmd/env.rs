@@ -40,10 +40,10 @@ enum Shell {
     Fish,
 }
 
-/// Values by name. `None` unsets the variable.
+/// Environment variables by name. `None` unsets the variable.
 type Variables = BTreeMap<String, Option<String>>;
 
-/// What it may set, apart from the CA bundles.
+/// The environment variables that `berth env` may set, apart from the CA bundles.
 const OWN: [&str; 10] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_DEFAULT_REGION",
@@ -57,7 +57,7 @@ const OWN: [&str; 10] = [
     "CDK_S3_FORCE_PATH_STYLE",
 ];
 const BUNDLES: [&str; 2] = ["AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
-/// With these, some tools would use other credentials or another endpoint.
+/// Environment variables that would make some AWS tools use other credentials or another endpoint.
 const CONFLICTING: [&str; 7] = [
     "AWS_CREDENTIAL_EXPIRATION",
     "AWS_DEFAULT_PROFILE",
@@ -67,10 +67,10 @@ const CONFLICTING: [&str; 7] = [
     "AWS_USE_DUALSTACK_ENDPOINT",
     "AWS_USE_FIPS_ENDPOINT",
 ];
-/// Where Debian, Red Hat and macOS have their CA certificates.
+/// The paths of the system CA bundle on Debian, Red Hat and macOS.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-/// Older controllers do not report their region.
+/// The fallback for older controllers, which do not report their region.
 const DEFAULT_REGION: &str = "us-east-1";
 
 // === impl Env ===
@@ -78,7 +78,8 @@ const DEFAULT_REGION: &str = "us-east-1";
 impl Env {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let variables = if self.unset { Ok(unset(&context.home)) } else { self.variables(context).await };
-        // `eval` of nothing succeeds, and the next command would go to AWS.
+        // Print `false` on failure. Otherwise `eval` would succeed on empty output, and the user's next command would
+        // go to the real AWS.
         if variables.is_err() && context.output.is_for_people() && !std::io::stdout().is_terminal() {
             context.output.line("false")?;
         }
@@ -116,7 +117,8 @@ impl Env {
             let path = bundle(&ca, &context.home)?;
             all.extend(BUNDLES.map(|name| (name.to_owned(), Some(path.clone()))));
         }
-        // Clients of S3 Control put the account before the host. Many resolvers know `*.localhost`, and none `*.127.0.0.1`.
+        // S3 Control clients prefix the host name with the account ID. Many resolvers resolve `*.localhost`, but none
+        // resolves `*.127.0.0.1`.
         let control = url.strip_prefix("http://127.0.0.1:").map(|port| format!("http://localhost:{port}"));
         let on = || Some("true".to_owned());
         let values = [
@@ -151,13 +153,14 @@ impl Shell {
     }
 }
 
-/// Its own variables. A CA bundle that the user set stays.
+/// Returns the variables that `berth env` sets, each marked to be unset. A CA bundle that the user set is left alone.
 fn unset(home: &Path) -> Variables {
     let is_own = |name: &&str| std::env::var_os(name).is_some_and(|path| Path::new(&path).starts_with(home));
     OWN.into_iter().chain(BUNDLES.into_iter().filter(is_own)).map(|name| (name.to_owned(), None)).collect()
 }
 
-/// The name is printed unquoted, so it must be one that a shell accepts.
+/// Returns whether an environment variable must be unset because it conflicts with `berth env`. Names are printed
+/// unquoted, so only valid shell names match.
 fn is_conflicting(name: &str) -> bool {
     let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     CONFLICTING.contains(&name) || (name.starts_with("AWS_ENDPOINT_URL_") && is_name)

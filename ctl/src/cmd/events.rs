@@ -1,4 +1,4 @@
-//! `berth events`: what happens in the cluster.
+//! `berth events`: prints and follows cluster events.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::output::Ink;
 use crate::time::{parse_duration, unix_ms};
 use crate::view;
 
-/// What happens in the cluster
+/// Show cluster events
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -35,18 +35,18 @@ pub(crate) struct Events {
     all_clusters: bool,
 }
 
-/// Names up to this long are aligned.
+/// The width of the resource name column. Longer names break the alignment.
 const NAME_WIDTH: usize = 30;
 
-/// A controller that ends streams at once must not be asked again at once.
+/// The delay before a watch is reopened. It prevents a busy loop if a controller closes streams immediately.
 const RESUME: Duration = Duration::from_millis(500);
 
-/// Where the watch is, so that it can go on after its connection broke.
+/// The position of a watch in the event stream, from which it resumes after a lost connection.
 #[derive(Default)]
 struct Position {
     revision: u64,
     unix_ms: i64,
-    /// Events of this revision that were shown.
+    /// The events at `revision` that have already been printed.
     shown: Vec<Event>,
 }
 
@@ -76,7 +76,7 @@ impl Events {
         }
     }
 
-    /// Shows events until the stream ends; a lost connection is such an end for who follows.
+    /// Prints events until the stream ends. With `--follow`, a lost connection counts as a normal end.
     async fn watch(
         &self,
         context: &Context,
@@ -114,7 +114,7 @@ fn print(context: &Context, event: &Event) -> Result<(), Failure> {
 // === impl Position ===
 
 impl Position {
-    /// True for an event that was not shown before.
+    /// Advances the position to `event`. Returns false if the event has already been printed.
     fn advance(&mut self, event: &Event) -> bool {
         if event.revision < self.revision || (event.revision == self.revision && self.shown.contains(event)) {
             return false;

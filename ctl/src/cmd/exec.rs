@@ -1,4 +1,4 @@
-//! `berth exec`: a command in a container of a task.
+//! `berth exec`: runs a command in a container of a task.
 
 use std::convert::Infallible;
 use std::io::IsTerminal as _;
@@ -14,7 +14,7 @@ use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 
-/// What a shell adds to the number of the signal that ended a program.
+/// By shell convention, a process that is killed by a signal exits with this value plus the signal number.
 const SIGNALLED: u8 = 128;
 
 /// Run a command in a container of a task
@@ -42,7 +42,7 @@ pub(crate) struct Exec {
     command: Vec<String>,
 }
 
-/// The terminal passes every key on while this lives.
+/// A guard that keeps the terminal in raw mode until it is dropped.
 struct Raw;
 
 // === impl Raw ===
@@ -56,7 +56,7 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // There is nobody left to tell.
+        // `drop` cannot return an error, so a failure is ignored.
         let _ = crossterm::terminal::disable_raw_mode();
     }
 }
@@ -70,7 +70,7 @@ impl Exec {
         }
         let session = context.connect()?;
         let task = Of::task(&session, &self.task).await?;
-        // Before the size is read: it may change while the command starts.
+        // Listen for resizes before reading the terminal size, which may change while the command starts.
         let resized = listen(SignalKind::window_change())?;
         let command =
             Command { arguments: self.command.clone(), tty: self.tty, size: self.tty.then(size).flatten() };
@@ -78,7 +78,7 @@ impl Exec {
         let ended = ended()?;
         let raw = self.tty.then(Raw::begin).transpose()?;
         let exit = tokio::select! {
-            // Not cancel-safe, and need not be: the end of either is the end of the command line.
+            // These futures are not cancel-safe, but the CLI exits as soon as one of them completes.
             exit = show(&mut outlet) => exit,
             never = self.pass_on(inlet, resized) => match never {},
             exit = ended => Ok(exit),
@@ -87,7 +87,7 @@ impl Exec {
         exit
     }
 
-    /// Passes on what is typed and how large the terminal is.
+    /// Forwards standard input and terminal size changes to the container.
     async fn pass_on(&self, inlet: Inlet, mut resized: Signal) -> Infallible {
         let mut stdin = tokio::io::stdin();
         let mut buffer = vec![0; CHUNK_BYTES];
@@ -95,7 +95,7 @@ impl Exec {
         let mut is_taken = is_open || inlet.send(Input::End(true)).await;
         loop {
             let input = tokio::select! {
-                // Cancel-safe: nothing is taken before it is ready.
+                // Cancel-safe: a cancelled read consumes no input.
                 read = stdin.read(&mut buffer), if is_open && is_taken => match read {
                     Ok(0) | Err(_) => {
                         is_open = false;
@@ -103,12 +103,12 @@ impl Exec {
                     }
                     Ok(length) => Input::Bytes(buffer[..length].to_vec()),
                 },
-                // Cancel-safe: a signal that was not taken stays.
+                // Cancel-safe: a pending signal is not lost.
                 _ = resized.recv(), if self.tty && is_taken => match size() {
                     Some(size) => Input::Size(size),
                     None => continue,
                 },
-                // What is left to say comes from the other side.
+                // There is no more input to forward. The output stream ends the command.
                 else => std::future::pending().await,
             };
             is_taken = inlet.send(input).await;
@@ -116,13 +116,13 @@ impl Exec {
     }
 }
 
-/// A signal that ends this process, which leaves the terminal as it found it.
+/// Returns a future that completes on SIGTERM or SIGHUP, so that the terminal can be restored before the CLI exits.
 fn ended() -> Result<impl Future<Output = Exit>, Failure> {
     let mut terminated = listen(SignalKind::terminate())?;
     let mut hung_up = listen(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
-            // Cancel-safe, both: a signal that was not taken stays.
+            // Both branches are cancel-safe: a pending signal is not lost.
             _ = terminated.recv() => ended_by(SignalKind::terminate()),
             _ = hung_up.recv() => ended_by(SignalKind::hangup()),
         }
@@ -142,7 +142,7 @@ fn size() -> Option<TerminalSize> {
     Some(TerminalSize { columns: columns.into(), rows: rows.into() })
 }
 
-/// Shows what the command prints, byte for byte, until it has ended.
+/// Copies the command's output unchanged to standard output and standard error, and returns its exit code.
 async fn show(outlet: &mut Outlet) -> Result<Exit, Failure> {
     let (mut out, mut err) = (tokio::io::stdout(), tokio::io::stderr());
     loop {

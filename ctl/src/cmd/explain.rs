@@ -1,4 +1,4 @@
-//! `berth task explain` and `berth service explain`: what every instance answers to a task, and why.
+//! `berth task explain` and `berth service explain`: show whether a task fits on each container instance, and why not.
 
 use berth_proto::ecs::v1::{PlacementConstraint, PlacementStrategy, RunTaskRequest};
 use berth_proto::scheduler::v1::ExplainRequest;
@@ -12,7 +12,7 @@ use crate::names::short;
 use crate::syntax;
 use crate::view;
 
-/// Why a task is where it is, or why it would find no place
+/// Explain where a task was placed, or why it cannot be placed
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("what").required(true).args(["task", "run"])),
@@ -40,7 +40,7 @@ pub(crate) struct Task {
     placement_constraint: Vec<PlacementConstraint>,
 }
 
-/// Why the next task of a service would go where, or find no place
+/// Explain where the next task of a service would be placed, or why it cannot be placed
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berth service explain web")]
 pub(crate) struct Service {

@@ -13,7 +13,7 @@ use crate::{api, view};
 
 mod delete;
 
-/// The largest page of ECR's lists.
+/// The maximum page size of ECR's list operations.
 const PAGE: Option<i32> = Some(1000);
 
 /// Manage images in the cluster's registry
@@ -112,7 +112,7 @@ async fn list(context: &Context, mut repositories: Vec<String>) -> Result<(), Fa
     )
 }
 
-/// The images of a repository, newest first.
+/// Returns the images of a repository, newest first.
 async fn images(session: &Session, repository: &str) -> Result<Vec<ecr::ImageDetail>, Failure> {
     let request = ecr::DescribeImagesRequest {
         repository_name: Some(repository.to_owned()),
@@ -124,7 +124,7 @@ async fn images(session: &Session, repository: &str) -> Result<Vec<ecr::ImageDet
     Ok(images)
 }
 
-/// What `berth image delete` accepts for an image.
+/// Returns the names of an image in the form that `berth image delete` accepts.
 fn names(image: &ecr::ImageDetail) -> Vec<String> {
     if image.image_tags.is_empty() && !image.is_in_index() {
         return vec![format!("{}@{}", image.repository_name(), image.image_digest())];

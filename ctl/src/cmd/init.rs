@@ -1,4 +1,4 @@
-//! `berth init`: the keys of a cluster, and a profile for it.
+//! `berth init`: generates the keys of an installation, and a CLI profile for it.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::profile::{DEFAULT_PORT, DEFAULT_PROFILE, Profile, Profiles, normalise};
 
-/// Make the keys of a cluster, and a profile for it
+/// Create a cluster's identity files and a CLI profile
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Writes controller.json, agent.json and proxy.json for the servers, admin.json for the administrator, and
@@ -45,13 +45,13 @@ pub(crate) struct Init {
     partition: String,
 }
 
-/// What `init` made or kept.
+/// The result that `berth init` prints.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Report {
     cluster_id: String,
     directory: PathBuf,
-    /// False: the keys existed, and were kept.
+    /// False if the keys already existed and were left unchanged.
     made: bool,
     region: String,
     profile: String,
@@ -91,7 +91,7 @@ impl Init {
         Ok(Exit::Success)
     }
 
-    /// Makes the profile, or points the one of that name to these keys.
+    /// Creates or updates the CLI profile so that it uses `identity`. Returns its name and endpoints.
     fn profile(&self, context: &Context, identity: PathBuf) -> Result<(String, Vec<String>), Failure> {
         let mut all = Profiles::load(&context.home)?;
         let name = context.overrides.profile.clone().unwrap_or_else(|| DEFAULT_PROFILE.to_owned());

@@ -1,4 +1,4 @@
-//! `berth instance`: the hosts.
+//! `berth instance`: manages container instances.
 
 use berth_proto::ecs::v1::{
     ContainerInstance, ContainerInstanceStatus, DeregisterContainerInstanceRequest,
@@ -16,10 +16,10 @@ use crate::view;
 mod drain;
 mod interrupt;
 
-/// The most whose status the API changes at once.
+/// The maximum number of instances in one `UpdateContainerInstancesState` call.
 const UPDATED_AT_ONCE: usize = 10;
 
-/// Container instances: the hosts
+/// Manage container instances (hosts)
 #[derive(Debug, Subcommand)]
 pub(crate) enum Instance {
     /// List container instances
@@ -63,7 +63,7 @@ pub(crate) struct List {
     filter: Option<String>,
 }
 
-/// Forget an instance for good
+/// Deregister container instances permanently
 #[derive(Debug, Args)]
 pub(crate) struct Deregister {
     /// Instance IDs, ID prefixes or ARNs
@@ -117,7 +117,7 @@ async fn describe(context: &Context, session: &Session, instances: &[String]) ->
     api::all_found(&response.failures, "container instance", "`berth instance list` shows all instances")
 }
 
-/// Sets the status of instances, and shows them.
+/// Sets the status of container instances, and prints them.
 async fn set_status(
     context: &Context,
     session: &Session,

@@ -1,6 +1,7 @@
-//! `berth join`: gets this host its own credential, configures the agent and the proxy, and starts them.
+//! `berth join`: obtains a credential for this host, configures the agent and the proxy, and starts them.
 //!
-//! Every step can be repeated. The keys are on disk before the request is sent, and the controllers recognise a host by them.
+//! Every step is idempotent. The host's keys are on disk before the request is sent, and the controllers recognise a
+//! host by them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +30,8 @@ use services::{CONFIG_DIR, Services, Start};
 const SEED_FILE: &str = "host-seed.json";
 const ATTRIBUTES_FILE: &str = "attributes.json";
 
-/// The shortest and the longest time between two polls. Each is an event in the audit trail.
+/// The minimum and maximum interval between polls for the agent's connection. Each poll adds an event to the audit
+/// trail.
 const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 /// Add this host to a cluster
@@ -117,7 +119,8 @@ impl Join {
             ))
             .hint("revoke it, and join with a token that was created without --no-proxy"));
         }
-        // An environment file cannot hold the spaces and backslashes that ECS allows in a value.
+        // Attributes go into a JSON file: an environment file cannot hold the spaces and backslashes that ECS allows in
+        // a value.
         if let Some(file) = &attributes_file {
             let attributes: BTreeMap<_, _> = self.attributes.iter().cloned().collect();
             let text = serde_json::json!(attributes).to_string();
@@ -169,7 +172,8 @@ impl Join {
         Ok(Client::through(Connector::trusting(trust), &connection, &context.clock))
     }
 
-    /// The request without its keys. It names what the host is already configured for, so that a wrong token is not used up.
+    /// Builds the join request, without the public keys. It names the installation and cluster that the host is already
+    /// configured for, so that a token for another one is not used up.
     fn request(&self, services: &Services, agent: &Environment) -> Result<JoinHostRequest, Failure> {
         let path = services.identity(Component::Agent);
         let installation = || match HostIdentity::load(Component::Agent, &path)? {
@@ -219,7 +223,7 @@ impl Join {
         }
     }
 
-    /// Repeating the request returns the host as it is now.
+    /// Polls until the host's agent has connected. Repeating the join request returns the current state of the host.
     async fn await_agent(
         &self,
         client: &Client,
@@ -247,7 +251,8 @@ fn parse_attribute(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// The client's own hints are about profiles and access keys, which a join does not use.
+/// Replaces the hint of a failure. The client's default hints are about profiles and access keys, which a join does not
+/// use.
 fn with_hint(failure: Failure) -> Failure {
     match failure.exit {
         Exit::Unreachable => {

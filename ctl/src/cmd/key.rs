@@ -1,4 +1,4 @@
-//! `berth key`: who may call.
+//! `berth key`: manages access keys.
 
 use berth_proto::admin::v1::{DeleteAccessKeyRequest, ListAccessKeysRequest, UpdateAccessKeyRequest};
 use clap::Subcommand;
@@ -9,7 +9,7 @@ use crate::view;
 
 mod create;
 
-/// Access keys: who may call
+/// Manage access keys
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
     /// Create an access key; its secret is shown once

@@ -1,4 +1,4 @@
-//! `berth load-balancer`: how requests come to services.
+//! `berth load-balancer`: lists, describes and deletes load balancers.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::view::load_balancer::{self as view, Group, Known, Port};
 
-/// Load balancers: how requests come to services
+/// Manage load balancers
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Create one with `berth service create NAME --port 8080 --expose 80`. Use `aws elbv2` to configure it.")]
@@ -95,7 +95,7 @@ fn names(found: &DescribeLoadBalancersResponse) -> Vec<String> {
     found.load_balancers.iter().map(|one| one.load_balancer_name().to_owned()).collect()
 }
 
-/// Deletes a load balancer, and its target groups unless another one has them.
+/// Deletes a load balancer, and those of its target groups that no other load balancer uses.
 pub(super) async fn delete(client: &Client, balancer: &Message) -> Result<(), Failure> {
     let load_balancer_arn = balancer.load_balancer_arn.clone();
     let request = DescribeTargetGroupsRequest {
@@ -110,7 +110,7 @@ pub(super) async fn delete(client: &Client, balancer: &Message) -> Result<(), Fa
     Ok(())
 }
 
-/// All that there is to say of load balancers.
+/// Fetches the listeners, rules and target health of each load balancer.
 async fn known(client: &Client, found: &DescribeLoadBalancersResponse) -> Result<Vec<Known>, Failure> {
     let mut all = Vec::new();
     for balancer in &found.load_balancers {
@@ -146,7 +146,8 @@ fn groups_of(action: &Action) -> impl Iterator<Item = String> {
     tuples.filter_map(|tuple| tuple.target_group_arn.clone())
 }
 
-/// The failed health checks of the hosts in all clusters: every proxy of a region serves every load balancer.
+/// Returns the failed health checks of hosts. It covers all clusters, because every proxy of a region serves every load
+/// balancer.
 async fn impaired_hosts(context: &Context) -> Result<Vec<String>, Failure> {
     let (session, mut lines) = (context.connect()?, Vec::new());
     for cluster in api::every(&session.client, ListClustersRequest::default()).await? {

@@ -1,4 +1,4 @@
-//! `berth logs`: what tasks print.
+//! `berth logs`: prints and follows container logs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::logs::{self, Lines, LogStream, Prefix, Source, Start};
 use crate::names::{cluster_of, short, short_id, without_kind};
 use crate::time::parse_duration;
 
-/// What tasks print
+/// Show container logs
 #[derive(Debug, Args)]
 #[command(after_help = "\
 For a service, shows the logs of its running tasks; `-f` also follows new tasks.
@@ -44,10 +44,10 @@ pub(crate) struct Logs {
     timestamps: bool,
 }
 
-/// How often a followed service is asked for tasks that are new.
+/// How often a followed service is polled for new tasks.
 const LOOK_FOR_TASKS: Duration = Duration::from_secs(2);
 
-/// The streams that are shown, and where more come from.
+/// The open log streams, and the services whose new tasks add more streams.
 struct Feed<'a> {
     logs: &'a Logs,
     context: &'a Context,
@@ -87,7 +87,7 @@ impl Logs {
 // === impl Feed ===
 
 impl Feed<'_> {
-    /// Opens what there is now, and decides what has to stand before the lines.
+    /// Opens the log streams of the existing tasks, and returns the prefix that the log lines need.
     async fn first(&mut self, tasks: &[String]) -> Result<Prefix, Failure> {
         let whole = api::whole_task_ids(&self.session, tasks).await?;
         let mut found = Vec::new();
@@ -117,7 +117,8 @@ impl Feed<'_> {
         })
     }
 
-    /// The tasks of a service; the stopped ones when none runs, for they tell why.
+    /// Returns the running tasks of a service. If there are none and the logs are not followed, returns its stopped
+    /// tasks, whose logs may show why.
     async fn of_service(&self, service: &str) -> Result<Vec<Task>, Failure> {
         let running = self.tasks_of(service, false).await?;
         if !running.is_empty() || self.logs.follow {
@@ -140,7 +141,7 @@ impl Feed<'_> {
     }
 
     fn add(&mut self, task: &Task, start: Start) {
-        // What has not started has printed nothing, and is looked at again.
+        // A task that has not started has no logs yet. The next poll of its service picks it up.
         let has_started = task.started_at.is_some() || matches!(task.last_status(), "RUNNING" | "STOPPED");
         let waits = self.logs.follow && !self.services.is_empty() && !has_started;
         if waits || !self.shown.insert(task.task_arn().to_owned()) {
@@ -161,13 +162,13 @@ impl Feed<'_> {
         look.tick().await;
         loop {
             tokio::select! {
-                // Cancel-safe: a chunk that was taken is printed before the next await.
+                // Cancel-safe: a received chunk is printed before the next await.
                 next = self.streams.next(), if !self.streams.is_empty() => {
                     if let Some(next) = next {
                         self.print(&mut lines, next)?;
                     }
                 }
-                // Cancel-safe: a tick that was missed comes again.
+                // Cancel-safe: a cancelled wait consumes no tick.
                 _ = look.tick(), if keeps_up => self.look_for_tasks().await?,
                 else => break,
             }
@@ -190,7 +191,7 @@ impl Feed<'_> {
                 Ok(())
             }
             Ok(chunk) => lines.chunk(&chunk),
-            // One of several logs that cannot be read does not end the others.
+            // If one of several log streams fails, report the error and continue with the others.
             Err(failure) if self.shown.len() > 1 && !failure.silent => {
                 self.context.output.failure(&failure);
                 Ok(())

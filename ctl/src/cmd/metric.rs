@@ -1,4 +1,4 @@
-//! `berth metric`: how busy things were.
+//! `berth metric`: lists and charts metrics.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::table::{Keep, Table};
 use crate::time::{date_time, parse_duration};
 use crate::view::chart;
 
-/// Of its own services and clusters, as ECS calls them.
+/// The CloudWatch namespace of ECS's service and cluster metrics.
 const ECS: &str = "AWS/ECS";
 const INSIGHTS: &str = "ECS/ContainerInsights";
-/// The columns of a chart where the terminal does not say how wide it is.
+/// The terminal width to assume for a chart if the real width is unknown.
 const COLUMNS: u16 = 80;
-/// What stands beside the columns of a chart.
+/// The width that is reserved for the axis and its labels beside a chart.
 const MARGIN: u16 = 12;
 
-/// Metrics: how busy things were, for fifteen days
+/// List and chart the metrics of the last fifteen days
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -55,7 +55,7 @@ pub(crate) enum Metric {
     },
 }
 
-/// Of what a metric is.
+/// The options that select a metric's namespace and dimensions.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Of {
     /// Service that the metric belongs to
@@ -87,7 +87,7 @@ impl Metric {
 // === impl Of ===
 
 impl Of {
-    /// The series of this name.
+    /// Returns the series of the metric `name`, with the selected namespace and dimensions.
     pub(crate) fn series(self, session: &Session, name: String) -> Series {
         let mut dimensions = self.dimension;
         if dimensions.is_empty() && [ECS, INSIGHTS].contains(&self.namespace.as_str()) {
@@ -119,7 +119,7 @@ async fn list(context: &Context, session: &Session, namespace: Option<String>) -
     context.output.result(&found, names, || context.output.table(&table, empty))
 }
 
-/// As `-d` takes them.
+/// Formats the dimensions of a metric as `NAME=VALUE`, the syntax of `-d`.
 pub(crate) fn dimensions(metric: &Series) -> String {
     let one = |dimension: &Dimension| format!("{}={}", dimension.name(), dimension.value());
     metric.dimensions.iter().map(one).collect::<Vec<_>>().join(" ")
@@ -134,7 +134,7 @@ async fn show(
 ) -> Result<(), Failure> {
     let columns = i64::from(context.output.surface().width.unwrap_or(COLUMNS).saturating_sub(MARGIN).max(10));
     let minutes = i64::try_from(since.as_secs()).unwrap_or(i64::MAX).div_euclid(60).max(1);
-    // Whole minutes, as few as leave a column for each.
+    // Use the shortest period, in whole minutes, at which every data point gets a column of the chart.
     let period = 60 * (minutes.saturating_add(columns - 1) / columns).max(1);
     let now = context.now_unix_ms().div_euclid(1_000);
     let end = now - now.rem_euclid(period) + period;
@@ -180,7 +180,7 @@ async fn show(
     context.output.result(&found, || result.values.iter().map(f64::to_string).collect(), people)
 }
 
-/// A place for each period, with what is known of it.
+/// Returns one value for each period from `start` to `end`, with `None` for periods without a data point.
 fn figures(result: &MetricDataResult, start: i64, end: i64, period: i64) -> Vec<Option<f64>> {
     let places = usize::try_from((end - start) / period).unwrap_or_default();
     let mut figures = vec![None; places];

@@ -1,4 +1,4 @@
-//! `berth name`: how tasks find services.
+//! `berth name`: lists and resolves service discovery names.
 
 use berth_proto::admin::v1::{DescribeNamesRequest, DescribeNamesResponse};
 use clap::Subcommand;
@@ -8,7 +8,7 @@ use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
-/// Names: how tasks find services
+/// Inspect service discovery names
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Names come from Service Connect and AWS Cloud Map. See docs/service-discovery.md.

@@ -1,4 +1,5 @@
-//! `berth notify`: problems to a chat. It maintains an ordinary EventBridge rule and SNS topic, both named [`NAME`].
+//! `berth notify`: sends notifications of problems to chat webhooks. It maintains an ordinary EventBridge rule and SNS
+//! topic, both named [`NAME`].
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::wait::POLL;
 
 const NAME: &str = "berth-notifications";
 const TARGET: &str = "topic";
-/// Longer than one attempt to deliver can take.
+/// How long `berth notify test` waits for a result. It is longer than one delivery attempt can take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Send failed deployments, crash loops and lost hosts to a chat
@@ -49,7 +50,7 @@ pub(crate) enum Notify {
     },
 }
 
-/// A subscriber of the topic.
+/// A chat webhook that is subscribed to the SNS topic.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Webhook {
@@ -100,7 +101,8 @@ impl Notify {
     }
 }
 
-/// Each step can be repeated, so an interrupted command is completed by running it again.
+/// Subscribes a webhook, creating the topic and the rule if needed. Each step is idempotent, so an interrupted command
+/// can be run again.
 async fn add(client: &Client, topic: Option<String>, url: String) -> Result<Webhook, Failure> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(Failure::usage("the webhook must be an http or https URL"));
@@ -156,7 +158,8 @@ async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Fail
     response.failed_entries.first().map_or(Ok(()), |failed| Err(Failure::refused(failed.error_message())))
 }
 
-/// The rule goes with the last subscriber. The topic stays, because alarms may name it.
+/// Unsubscribes a webhook. Removing the last webhook also deletes the rule. The topic stays, because alarms may refer
+/// to it.
 async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhook, Failure> {
     let all = webhooks(client, topic).await?;
     let found = all.iter().find(|webhook| webhook.id == id || webhook.subscription_arn == id);
@@ -178,7 +181,7 @@ async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhoo
     Ok(found.clone())
 }
 
-/// The webhooks once each has accepted a message.
+/// Publishes a test message, and returns the webhooks once all have accepted it.
 async fn send_test(client: &Client, topic_arn: Option<String>) -> Result<Vec<Webhook>, Failure> {
     let before = webhooks(client, topic_arn.as_deref()).await?;
     if before.is_empty() {
@@ -221,7 +224,7 @@ async fn find_topic(client: &Client) -> Result<Option<String>, Failure> {
     }
 }
 
-/// The confirmed subscribers. A topic has no more than one page holds.
+/// Returns the confirmed subscribers of the topic. All subscriptions of a topic fit in one page.
 async fn webhooks(client: &Client, topic: Option<&str>) -> Result<Vec<Webhook>, Failure> {
     let Some(topic) = topic else { return Ok(Vec::new()) };
     let page = client

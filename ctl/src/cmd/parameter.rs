@@ -1,4 +1,4 @@
-//! `berth parameter`: values that task definitions refer to.
+//! `berth parameter`: manages SSM parameters, which task definitions can refer to.
 
 use berth_proto::ssm::v1::{
     DeleteParameterRequest, DescribeParametersRequest, DescribeParametersResponse, GetParameterRequest,
@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::value_of;
 use crate::view;
 
-/// Parameters: values that task definitions refer to
+/// Manage SSM parameters
 #[derive(Debug, Subcommand)]
 pub(crate) enum Parameter {
     /// Create or update a parameter; earlier values remain in its history
@@ -69,7 +69,7 @@ pub(crate) struct Put {
     description: Option<String>,
 }
 
-/// What a parameter is.
+/// The type of an SSM parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     #[value(name = "String")]
@@ -137,7 +137,7 @@ impl Put {
             r#type: Some(kind.to_owned()),
             description: self.description,
             overwrite: Some(true),
-            // Files are larger than what AWS takes without being asked.
+            // A file can exceed the size limit of AWS's default tier, so let the server choose the tier.
             tier: Some("Intelligent-Tiering".to_owned()),
             ..PutParameterRequest::default()
         })

@@ -1,4 +1,4 @@
-//! `berth port-forward`: ports of this machine that lead to ports of a task.
+//! `berth port-forward`: forwards local ports to the ports of a task.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -16,10 +16,11 @@ use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
-/// Connections at a time; more wait to be accepted. An agent carries as many for all who ask it.
+/// The maximum number of concurrent connections; further ones wait to be accepted. An agent has the same limit for all
+/// its clients together.
 const CONNECTIONS: usize = 64;
 
-/// Connect ports of this machine with those of a task
+/// Forward local ports to a task
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Runs until interrupted.
@@ -41,11 +42,11 @@ pub(crate) struct PortForward {
     of: Of,
 }
 
-/// A port here and the one it leads to.
+/// A local port and the remote port to which it is forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ports {
     local: u16,
-    /// Of the container itself when it is empty.
+    /// The host to connect to from the container. Empty means the container itself.
     host: String,
     remote: u16,
 }
@@ -98,13 +99,13 @@ impl PortForward {
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
-                // Cancel-safe: a connection that was not taken stays with its listener.
+                // Cancel-safe: a connection that was not accepted stays in the listener's backlog.
                 next = accepted.next(), if running.len() < CONNECTIONS => {
                     let Some(next) = next else { return Ok(Exit::Success) };
                     let (stream, remote) = next.or_usage(|| "accepting a connection".to_owned())?;
                     running.push(self.carry(&session, task.clone(), stream, remote));
                 }
-                // Cancel-safe: what has not ended stays.
+                // Cancel-safe: unfinished connections stay in `running`.
                 Some(ended) = running.next() => {
                     if let Err(failure) = ended {
                         context.output.failure(&failure);
@@ -114,7 +115,7 @@ impl PortForward {
         }
     }
 
-    /// One connection, from its beginning to its end.
+    /// Forwards one connection until it closes.
     async fn carry(
         &self,
         session: &Session,
@@ -126,14 +127,14 @@ impl PortForward {
         let (inlet, outlet) = self.of.open(session, task, dial).await?;
         let (reading, writing) = stream.into_split();
         tokio::select! {
-            // Not cancel-safe, and need not be: both end here.
+            // Neither direction is cancel-safe, but the connection closes as soon as one of them returns.
             received = receive(outlet, writing) => received,
             () = send(reading, inlet) => Ok(()),
         }
     }
 }
 
-/// What comes from the task, until all is over.
+/// Copies data from the task to the local connection, until the stream ends.
 async fn receive(mut outlet: Outlet, writing: OwnedWriteHalf) -> Result<(), Failure> {
     let mut writing = Some(writing);
     loop {
@@ -144,17 +145,17 @@ async fn receive(mut outlet: Outlet, writing: OwnedWriteHalf) -> Result<(), Fail
         if let Some(open) = &mut writing
             && open.write_all(&output.bytes).await.is_err()
         {
-            // Whoever connected is gone.
+            // The local client has disconnected.
             return Ok(());
         }
         if output.end {
-            // Its own end may still have something to send.
+            // Close only the write half: the local client may still have data to send.
             drop(writing.take());
         }
     }
 }
 
-/// What goes to the task. Ends only when whoever connected is gone without having said that it has no more.
+/// Copies data from the local connection to the task. Returns only on a read error, not after a clean end of input.
 async fn send(mut reading: OwnedReadHalf, inlet: Inlet) {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
@@ -165,7 +166,7 @@ async fn send(mut reading: OwnedReadHalf, inlet: Inlet) {
         };
         let is_end = matches!(input, Input::End(_));
         if !inlet.send(input).await || is_end {
-            // What is left comes from the other side.
+            // There is no more to send. `receive` decides when the connection ends.
             return std::future::pending().await;
         }
     }

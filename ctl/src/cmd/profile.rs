@@ -1,4 +1,4 @@
-//! `berth profile`: which cluster this command line talks to.
+//! `berth profile`: manages profiles, which select the installation that the CLI connects to.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::profile::{self as profiles, Profiles};
 use crate::table::{Cell, Keep, Table, Tone};
 
-/// Profiles: which cluster this command line talks to
+/// Manage CLI profiles
 #[derive(Debug, Subcommand)]
 pub(crate) enum Profile {
     /// List profiles; a star marks the current one
@@ -38,7 +38,7 @@ pub(crate) enum Profile {
     },
 }
 
-/// Make a profile, or change what is given of it
+/// Create a profile, or update the given settings
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -73,7 +73,7 @@ pub(crate) struct Set {
     make_current: bool,
 }
 
-/// A profile as it is shown: everything but the secret.
+/// A profile for display, without its secret access key.
 #[derive(Serialize)]
 struct Shown<'a> {
     name: &'a str,

@@ -1,4 +1,4 @@
-//! `berth ps`: what runs where.
+//! `berth ps`: lists tasks and their hosts.
 
 use clap::Args;
 
@@ -6,7 +6,7 @@ use super::task::List;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
-/// What runs where
+/// List tasks and their hosts
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -1,4 +1,4 @@
-//! `berth reconciler`: what keeps things as they should be, and why it did what it did.
+//! `berth reconciler`: shows the status of the leader's reconcilers and background jobs.
 
 use berth_proto::admin::v1::ListReconcilersRequest;
 use clap::Subcommand;
@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
-/// Reconcilers: what keeps things as they should be
+/// Inspect reconcilers and background jobs
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reconciler {
     /// List the leader's reconcilers and background jobs, with their last run and errors

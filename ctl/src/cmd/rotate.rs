@@ -1,7 +1,7 @@
 //! `berth rotate`: replaces keys in `controller.json`.
 //!
-//! New keys are made here and copied to the controllers by the operator. They never pass through the cluster, which whoever has
-//! the old keys can read. Every step can be repeated.
+//! The CLI generates the new keys, and the operator copies them to the controllers. They never pass through the
+//! cluster, because anyone with the old keys could read them there. Every step can be repeated.
 
 use std::path::PathBuf;
 
@@ -177,7 +177,7 @@ async fn start(directory: &Directory, context: &Context) -> Result<(), Failure> 
     show(&rotation, context)
 }
 
-/// The identity without its old keys.
+/// Returns the identity without its old keys. Fails if they are still needed, unless `force` is set.
 fn finish(
     identity: ClusterIdentity,
     rotation: &KeyRotation,

@@ -1,4 +1,4 @@
-//! `berth rule`: EventBridge's rules, and what became of their deliveries.
+//! `berth rule`: shows EventBridge rules and the results of their deliveries.
 
 use berth_proto::events::v1 as pb;
 use clap::Subcommand;

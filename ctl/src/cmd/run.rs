@@ -1,4 +1,4 @@
-//! `berth run`: one task, what it prints, and its exit code.
+//! `berth run`: runs one task, prints its output and exits with its exit code.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::view;
 mod attend;
 mod image;
 
-/// Run one task, show what it prints, exit as it does
+/// Run a task, print its output and exit with its exit code
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("what").required(true).args(["task_definition", "image"])),
@@ -81,7 +81,7 @@ pub(crate) struct Run {
     queue: Queue,
 }
 
-/// What marks tasks of this command.
+/// The `startedBy` value of tasks that `berth run` starts.
 const STARTED_BY: &str = "berth-run";
 
 // === impl Run ===
@@ -108,7 +108,7 @@ impl Run {
         attend::attend(context, &session.patient(), task, &container, timeout).await
     }
 
-    /// The task definition that is named, or the one of the image.
+    /// Returns the named task definition, or with `--image` one that is registered for the image.
     async fn definition(&self, session: &Session) -> Result<TaskDefinition, Failure> {
         match (&self.task_definition, &self.image) {
             (Some(name), _) => {

@@ -1,4 +1,4 @@
-//! `berth schedule`: tasks that run at set times.
+//! `berth schedule`: manages scheduled tasks.
 
 use std::time::Duration;
 
@@ -274,7 +274,7 @@ async fn run_now(context: &Context, session: &Session, name: &str, wait: &WaitAr
     context.output.result(&pb::RunJobResponse { run: Some(run) }, || vec![id], || text)
 }
 
-/// The run once it has ended.
+/// Waits until a scheduled run has ended, and returns the run.
 async fn wait_for(
     context: &Context,
     session: &Session,
@@ -301,7 +301,7 @@ async fn wait_for(
     }
 }
 
-/// `90m` as `rate(90 minutes)`.
+/// Converts an interval such as `90m` to a schedule expression such as `rate(90 minutes)`.
 fn rate(text: &str) -> Result<String, String> {
     let period_ms = parse_duration(text)?.as_millis();
     let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute")];

@@ -1,4 +1,4 @@
-//! `berth secret`: values with versions, and with a while in which a deletion can be undone.
+//! `berth secret`: manages Secrets Manager secrets, which have versions and a recovery window after deletion.
 
 use berth_proto::secretsmanager::v1::{
     CreateSecretRequest, DeleteSecretRequest, GetSecretValueRequest, ListSecretsRequest, ListSecretsResponse,
@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::value_of;
 use crate::view;
 
-/// Secrets: values that task definitions refer to, with versions
+/// Manage secrets
 #[derive(Debug, Subcommand)]
 pub(crate) enum Secret {
     /// Create a secret
@@ -66,7 +66,7 @@ Examples:
     },
 }
 
-/// Make a secret
+/// Create a secret
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// Secret name
@@ -78,7 +78,7 @@ pub(crate) struct Create {
     description: Option<String>,
 }
 
-/// A value, given or read.
+/// The value of a secret, given as an argument or read from a file.
 #[derive(Debug, Args)]
 pub(crate) struct Value {
     /// The value

@@ -1,4 +1,4 @@
-//! `berth security-group`: who may talk to tasks that have addresses of their own.
+//! `berth security-group`: manages the security groups that filter the traffic of `awsvpc` tasks.
 
 use berth_proto::admin::v1::{
     ChangeSecurityGroupRequest, ChangeSecurityGroupResponse, CreateSecurityGroupRequest,
@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
-/// Security groups: who may talk to tasks with addresses of their own
+/// Manage security groups
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecurityGroup {
     /// Create a group that denies all ingress and allows all egress
@@ -50,7 +50,7 @@ Examples:
     },
 }
 
-/// A rule of a group
+/// The security group rule to authorise or revoke
 #[derive(Debug, Args)]
 pub(crate) struct Change {
     /// Group ID or name
@@ -129,10 +129,10 @@ impl SecurityGroup {
 // === impl Change ===
 
 impl Change {
-    /// The group, whether it is about what comes in, and the rule.
+    /// Returns the security group, whether the rule is an ingress rule, and the rule.
     fn rules(self) -> (String, bool, Vec<SecurityGroupRule>) {
         let (from_port, to_port) = self.port.unwrap_or_default();
-        // Only addresses have a slash.
+        // A CIDR block contains a slash; anything else names a security group.
         let (cidr, group_id) =
             if self.from.contains('/') { (self.from, String::new()) } else { (String::new(), self.from) };
         let protocol = if self.protocol == "all" { "-1".to_owned() } else { self.protocol };
@@ -161,7 +161,7 @@ fn show(context: &Context, changed: &ChangeSecurityGroupResponse) -> Result<(), 
     )
 }
 
-/// `80` or `8000-8010`.
+/// Parses a port such as `80`, or a range such as `8000-8010`.
 fn ports(text: &str) -> Result<(u32, u32), String> {
     let (from, to) = text.split_once('-').unwrap_or((text, text));
     let port = |text: &str| text.parse().ok().filter(|port| (1..=65_535).contains(port));

@@ -1,4 +1,4 @@
-//! `berth service`: tasks that are kept running.
+//! `berth service`: manages ECS services and their deployments.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) use autoscale::Autoscale;
 pub(super) use expose::{GRACE_PERIOD_SECONDS, own_name};
 pub(super) use pair::{complete as complete_pairs, refresh as refresh_pairs};
 
-/// Services: tasks that are kept running
+/// Manage services and deployments
 #[derive(Debug, Subcommand)]
 pub(crate) enum Service {
     /// Create a service
@@ -149,7 +149,7 @@ fn show(
     context.output.result(response, || names(services), || context.output.table(&table, when_empty))
 }
 
-/// Shows the service that a change answered with; or waits for it first, when that was asked for.
+/// Prints the service that a create or update call returned. With `--wait`, waits for its deployment first.
 async fn show_changed(
     context: &Context,
     session: &Session,
@@ -174,7 +174,7 @@ async fn show_changed(
 async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let arns = api::service_arns(session).await?;
     let mut response = api::services(session, &arns).await?;
-    // A service that went away between the two calls is not worth a word.
+    // Ignore services that were deleted between the list call and the describe call.
     response.failures.clear();
     response.services.sort_by(|left, right| left.service_name().cmp(right.service_name()));
     let when_empty =

@@ -10,10 +10,10 @@ use crate::failure::{Exit, Failure};
 use crate::json;
 use crate::view::stack as view;
 
-/// How often `--follow` asks for events.
+/// How often `--follow` polls for stack events.
 const POLL: Duration = Duration::from_millis(500);
 
-/// CloudFormation stacks
+/// Inspect CloudFormation stacks
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Stacks are deployed with CDK, the AWS CLI or the console. See docs/cloudformation.md.
@@ -98,7 +98,8 @@ async fn stacks(
     }
 }
 
-/// The newest events, oldest first, back to the first one for which `is_old` holds. It also gets the newest event.
+/// Returns the stack events that are newer than the first one for which `is_old` holds, oldest first. The second
+/// argument of `is_old` is the newest event.
 async fn newest(
     session: &Session,
     id: Option<&String>,
@@ -127,7 +128,8 @@ async fn events(
 ) -> Result<Exit, Failure> {
     let (mut reference, mut last) = (Some(name), None);
     loop {
-        // The status is read first, so that the events up to it are printed. The ARN also finds the stack once it is deleted.
+        // Read the status before the events, so that all events that led to it are printed. Later polls use the ARN,
+        // which also finds a deleted stack.
         let stack = stacks(session, reference).await?.stacks.pop().unwrap_or_default();
         let is_old = |event: &pb::StackEvent, first: &pb::StackEvent| match &last {
             Some(id) => event.event_id() == id,

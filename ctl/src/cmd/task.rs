@@ -1,4 +1,4 @@
-//! `berth task`: running instances of a task definition.
+//! `berth task`: runs, lists, describes and stops tasks.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -21,7 +21,7 @@ mod wait;
 pub(crate) use launch::{Overrides, Queue, client_token, main_container, placed};
 pub(crate) use network::Network;
 
-/// Tasks: running instances of a task definition
+/// Manage tasks
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// Run tasks in the background; use `berth run` to wait for the output
@@ -50,7 +50,7 @@ pub(crate) enum Task {
     Explain(super::explain::Task),
 }
 
-/// Which tasks
+/// The filters of a task list
 #[derive(Debug, Default, Args)]
 pub(crate) struct List {
     /// Filter by service
@@ -84,7 +84,7 @@ pub(crate) struct Stop {
     reason: Option<String>,
 }
 
-/// A launch type, in any case.
+/// Parses a launch type, ignoring case.
 pub(crate) fn launch_type(text: &str) -> Result<LaunchType, String> {
     LaunchType::from_aws_name(&text.to_uppercase())
         .ok_or_else(|| format!("`{text}` is not one of EC2, FARGATE, EXTERNAL, MANAGED_INSTANCES"))
@@ -109,7 +109,7 @@ impl Task {
     }
 }
 
-/// The ids of tasks, whole.
+/// Returns the full IDs of tasks.
 pub(crate) fn ids(tasks: &[Message]) -> Vec<String> {
     tasks.iter().map(|task| short(task.task_arn()).to_owned()).collect()
 }
@@ -123,7 +123,7 @@ async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Res
         let mut details = view::task::details(task, now);
         let is_starting = ["PROVISIONING", "PENDING", "ACTIVATING"].contains(&task.last_status());
         if is_starting && context.output.is_for_people() {
-            // An agent that does not answer has told how far it is; that is no reason to show nothing.
+            // The image pull progress comes from the agent. If the agent does not respond, show the task without it.
             let usage = usage::of_task(session, task.task_arn(), Some(0)).await.unwrap_or_default();
             details.lines("Images", view::usage::pulls(&usage.pulls, now));
         }
@@ -140,7 +140,7 @@ async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Res
 // === impl List ===
 
 impl List {
-    /// The tasks that were asked for, newest last.
+    /// Returns the tasks that match the filters, sorted by group and then oldest first.
     pub(crate) async fn fetch(&self, session: &Session) -> Result<DescribeTasksResponse, Failure> {
         let container_instance = match &self.instance {
             Some(instance) => api::whole_instance_ids(session, std::slice::from_ref(instance)).await?.pop(),
@@ -156,7 +156,7 @@ impl List {
         };
         let arns = api::task_arns(session, filter, self.all).await?;
         let mut response = api::tasks(session, &arns).await?;
-        // A task that went away between the two calls is not worth a word.
+        // Ignore tasks that were deleted between the list call and the describe call.
         response.failures.clear();
         response.tasks.sort_by(|left, right| {
             order(left).partial_cmp(&order(right)).unwrap_or(std::cmp::Ordering::Equal)
@@ -164,7 +164,7 @@ impl List {
         Ok(response)
     }
 
-    /// Fetches and shows them.
+    /// Fetches and prints the tasks that match the filters.
     pub(crate) async fn show(&self, context: &Context, session: &Session) -> Result<(), Failure> {
         let response = self.fetch(session).await?;
         let table = view::task::table(&response.tasks, context.now_unix_ms());
@@ -182,7 +182,7 @@ impl List {
     }
 }
 
-/// Services together, then by age.
+/// Returns the sort key of a task: its group, so that a service's tasks stay together, and then its creation time.
 fn order(task: &Message) -> (&str, i64, i32, &str) {
     let created = task.created_at.unwrap_or_default();
     (task.group(), created.seconds, created.nanos, task.task_arn())

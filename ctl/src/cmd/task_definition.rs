@@ -1,4 +1,4 @@
-//! `berth task-definition`: what a task runs.
+//! `berth task-definition`: manages task definitions.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -22,7 +22,7 @@ pub(crate) use register::Register;
 #[cfg(test)]
 pub(crate) use register::registrable;
 
-/// Task definitions: what a task runs
+/// Manage task definitions
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskDefinition {
     /// Register a revision from a file
@@ -50,7 +50,7 @@ pub(crate) enum TaskDefinition {
     Delete(Delete),
 }
 
-/// Show revisions
+/// List task definition revisions
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter by family
@@ -60,7 +60,7 @@ pub(crate) struct List {
     status: TaskDefinitionStatus,
 }
 
-/// Show families
+/// List task definition families
 #[derive(Debug, Args)]
 pub(crate) struct Families {
     /// Filter by name prefix
@@ -107,7 +107,7 @@ impl TaskDefinition {
     }
 }
 
-/// A task definition's name as the API wants it.
+/// Strips the `task-definition/` or `td/` prefix from a name.
 fn bare(name: &str) -> String {
     without_kind(name, &["task-definition", "td"]).to_owned()
 }
@@ -204,7 +204,7 @@ impl Families {
 
 // === impl Delete ===
 
-/// The most that the API deletes at once.
+/// The maximum number of revisions in one `DeleteTaskDefinitions` call.
 const DELETED_AT_ONCE: usize = 10;
 
 impl Delete {

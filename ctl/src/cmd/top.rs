@@ -1,4 +1,4 @@
-//! `berth top`: how busy a cluster is, as it changes.
+//! `berth top`: shows the live CPU and memory usage of a cluster.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
-/// Agents look every five seconds.
+/// How often the screen is refreshed. Agents sample usage every five seconds.
 const PERIOD: Duration = Duration::from_secs(2);
-/// What the cursor does: to the upper left, and away with the rest of a line or of the screen.
+/// ANSI escape sequences: move the cursor to the top left, clear the rest of the line, and clear the rest of the
+/// screen.
 const HOME: &str = "\u{1b}[H";
 const CLEAR_LINE: &str = "\u{1b}[K";
 const CLEAR_BELOW: &str = "\u{1b}[J";
 
-/// How busy everything is, as it changes
+/// Show live CPU and memory usage
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Shows usage beside reservations. CPU is in CPU units (1024 per core).
@@ -47,7 +48,7 @@ impl Top {
             load.tasks.retain(|task| services.is_empty() || services.contains(&task.service));
             Ok(load)
         };
-        // Only on a terminal is there a width.
+        // No width means that the output is not a terminal, so print only once.
         if self.once || !output.is_for_people() || output.surface().width.is_none() {
             let load = load(&session.client).await?;
             let names = || load.tasks.iter().map(|task| task.task_id.clone()).collect();

@@ -1,4 +1,4 @@
-//! `berth up`: a web service from a Dockerfile or an image, with its load balancer and auto scaling.
+//! `berth up`: deploys a web service from a Dockerfile or an image, with a load balancer and autoscaling.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::syntax;
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
 
-/// AWS makes load balancers under this role. Here it is only shown.
+/// The infrastructure role with which AWS would create load balancers. Berth only displays it.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
 const ACTIVE: &str = "ACTIVE";
 
-/// Bring up a web service: an image, a port, and it has an address
+/// Deploy a web service from a Dockerfile or an image, and print its URL
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Creates a load-balanced, autoscaled service that rolls back a version that fails to start. Run it again to
@@ -101,7 +101,7 @@ impl Up {
         let mut known = find(&session, &self.name).await?;
         if let Some(build) = build {
             let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
-            // A build takes long enough for someone else to change the service.
+            // Read the service again: another user may have changed it during the build.
             known = find(&session, &self.name).await?;
             let container = known.as_ref().and_then(current).and_then(|own| own.primary_container.as_ref());
             if self.port.is_none() {
@@ -217,7 +217,8 @@ impl Up {
     }
 }
 
-/// The port to set for a built image, and a note if that is a guess. An existing service keeps its port, which `--port` may have set.
+/// Returns the port to set for a built image, and a note if the choice is a guess. An existing service keeps its port,
+/// which `--port` may have set.
 fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) {
     let list = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
     let note = |text: String| Some(format!("{text}. Use `--port` to change that."));
@@ -236,7 +237,7 @@ fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) 
     }
 }
 
-/// The service of this name, if there is one that was made so.
+/// Returns the active Express service of this name, or `None`. Fails if the name belongs to an ordinary service.
 async fn find(session: &Session, name: &str) -> Result<Option<EcsExpressGatewayService>, Failure> {
     let found = api::services(session, &[name.to_owned()]).await?.services;
     let Some(service) = found.into_iter().find(|service| service.status() == ACTIVE) else { return Ok(None) };
@@ -254,7 +255,8 @@ async fn describe(session: &Session, arn: &str) -> Result<EcsExpressGatewayServi
     Ok(session.client.call(request).await?.service.unwrap_or_default())
 }
 
-/// The deployment of a configuration. It has the number of the service revision.
+/// Returns the deployment of an Express service configuration. The deployment's ID contains the number of the service
+/// revision.
 fn deployment(target: ExpressGatewayServiceConfiguration) -> Deployment {
     Deployment {
         id: target.service_revision_arn().rsplit('/').next().map(|number| format!("ecs-svc/{number}")),

@@ -91,7 +91,7 @@ pub(crate) enum Volume {
     },
 }
 
-/// The names of the volumes on these instances.
+/// Returns the names of the persistent volumes on the given container instances.
 pub(crate) async fn on_instances(session: &Session, instances: &[String]) -> Result<Vec<String>, Failure> {
     let volumes = describe(session, Vec::new()).await?.volumes.into_iter();
     let there = volumes
@@ -99,7 +99,8 @@ pub(crate) async fn on_instances(session: &Session, instances: &[String]) -> Res
     Ok(there.map(|volume| volume.name).collect())
 }
 
-/// Shows the progress of the operations on these volumes until all have ended. Fails if one of them did.
+/// Shows the progress of the operations on the named volumes until all have ended. Returns an error if an operation
+/// failed.
 pub(crate) async fn wait(
     context: &Context,
     session: &Session,
@@ -112,7 +113,7 @@ pub(crate) async fn wait(
     let (session, deadline) = (session.patient(), Instant::now() + timeout);
     let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
     loop {
-        // Asking for a deleted volume by name would be an error.
+        // List all volumes, because describing a deleted volume by name would be an error.
         let mut response = describe(&session, Vec::new()).await?;
         response.volumes.retain(|volume| names.contains(&volume.name));
         let operations: Vec<_> =

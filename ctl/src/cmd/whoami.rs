@@ -1,4 +1,4 @@
-//! `berth whoami`.
+//! `berth whoami`: shows the identity of the caller.
 
 use berth_proto::admin::v1::{WhoAmIRequest, WhoAmIResponse};
 

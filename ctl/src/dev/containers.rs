@@ -1,11 +1,11 @@
-//! The containers of a dev cluster, removed through the container engine's own command line: nobody else's are touched.
+//! Removes the containers of a dev cluster with the `docker` command. Other containers are not touched.
 
 use std::process::{Command, Output};
 
 use crate::failure::Failure;
 use crate::names::short;
 
-/// The label by which an agent knows its own containers.
+/// The Docker label with which an agent marks its containers.
 const LABEL: &str = "berth.container-instance";
 
 /// Removes every container of these instances with their volumes, and returns how many containers there were.
@@ -18,7 +18,7 @@ pub(super) fn remove(instance_ids: &[String], docker_host: Option<&str>) -> Resu
         )?;
         all.extend(String::from_utf8_lossy(&listed.stdout).lines().map(str::to_owned));
     }
-    // One command line takes only so much.
+    // Remove the containers in batches, because the length of a command line is limited.
     for some in all.chunks(100) {
         let mut arguments = vec!["rm", "--force", "--volumes"];
         arguments.extend(some.iter().map(String::as_str));

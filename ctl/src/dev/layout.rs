@@ -1,4 +1,5 @@
-//! Which processes a dev cluster has, and what each is told: pure functions of what was asked for and of the host.
+//! The processes of a dev cluster and their arguments, as pure functions of the user's options and the host's
+//! resources.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use super::state::{Kind, Member, State};
 use crate::failure::Failure;
 use crate::profile::DEFAULT_PORT;
 
-/// What was asked for; what was not, is as it was, or the default.
+/// The options of `berth dev`. An unset option keeps the existing cluster's value, or takes the default.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) controllers: Option<usize>,
@@ -20,29 +21,29 @@ pub(crate) struct Wanted {
     pub(crate) no_driver: bool,
 }
 
-/// What the host has.
+/// The CPU and memory of the local machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Host {
     pub(crate) cpu_units: u64,
     pub(crate) memory_mib: u64,
 }
 
-/// The program of the proxy. One who installed the others alone has a cluster without load balancers.
+/// The name of the proxy's binary. If it is not installed, the dev cluster has no load balancers.
 pub(super) const PROXY: &str = "berth-proxy";
 
 /// The ECS cluster of [`Kind::Router`].
 pub(super) const ROUTER_CLUSTER: &str = "dev-router";
 
-/// For load balancers whose port another one has. This machine has all of 127.0.0.0/8.
+/// The virtual IPs for load balancers whose port is taken by another load balancer. All of 127.0.0.0/8 is local.
 const ADDRESSES: &str = "127.1.0.0/24";
 
-/// Ports of one controller are this far from those of the next.
+/// The offset between the ports of successive controllers.
 const PORT_STEP: u16 = 10;
 
 // === impl Host ===
 
 impl Host {
-    /// Looks at this machine.
+    /// Detects the CPU and memory of the local machine.
     pub(crate) fn look() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -53,7 +54,7 @@ impl Host {
     }
 }
 
-/// What a host is taken to have where the kernel does not say.
+/// The memory to assume if `/proc/meminfo` does not report it.
 const FALLBACK_MEMORY_MIB: u64 = 2048;
 
 fn memory_total_mib(meminfo: &str) -> Option<u64> {
@@ -61,7 +62,8 @@ fn memory_total_mib(meminfo: &str) -> Option<u64> {
     line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib / 1024)
 }
 
-/// The state of a new cluster. `free_port` returns the port it is given when nobody has it, another otherwise.
+/// Returns the state of a new dev cluster. `free_port` returns its argument if that port is free, and otherwise another
+/// port.
 pub(super) fn new_state(wanted: &Wanted, host: Host, mut free_port: impl FnMut(u16) -> u16) -> State {
     let controllers = wanted.controllers.unwrap_or(1);
     let agents = wanted.agents.unwrap_or(1);
@@ -95,7 +97,7 @@ pub(super) fn new_state(wanted: &Wanted, host: Host, mut free_port: impl FnMut(u
     }
 }
 
-/// An existing cluster keeps its shape; asking for another is a mistake worth naming.
+/// Returns an error if the options differ from the existing dev cluster, whose layout cannot be changed.
 pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> {
     let differs = |asked: Option<usize>, has: usize, what: &str| match asked {
         Some(asked) if asked != has => Some(format!("it has {}, not {asked}", counted(has, what))),
@@ -126,12 +128,12 @@ pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> 
     }
 }
 
-/// `1 agent`, `2 agents`.
+/// Formats a count with its noun, such as `1 agent` or `2 agents`.
 pub(super) fn counted(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
-/// The binary of a process, and its arguments.
+/// Returns the binary name and the arguments of a dev cluster's process.
 pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static str, Vec<String>) {
     let path = |path: &Path| path.display().to_string();
     let common = |identity: &str| {
@@ -162,7 +164,7 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
                 let others = endpoints.into_iter().filter(|other| *other != address).collect::<Vec<_>>();
                 pairs.push(("--join", others.join(",")));
             }
-            // CDK's bucket denies requests without TLS.
+            // Trust plain HTTP on loopback, because the policy of the CDK's bucket denies requests without TLS.
             arguments.push("--aws-trust-loopback".to_owned());
             arguments.extend(flat(pairs));
             ("berth-controller", arguments)

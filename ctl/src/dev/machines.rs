@@ -1,7 +1,7 @@
 //! The `local` machine driver of a dev cluster.
 //!
-//! Its network exists as long as the cluster does, because the cluster's own agents register with their address in it. The
-//! proxies of the machines could not reach their tasks at 127.0.0.1.
+//! The driver's network exists as long as the cluster does, because the cluster's own agents register with an address
+//! in that network. With 127.0.0.1, the proxies on the machines could not reach those agents' tasks.
 
 use std::path::{Path, PathBuf};
 
@@ -14,10 +14,11 @@ use crate::profile::write_private;
 
 pub(super) const DRIVERS_FILE: &str = "drivers.toml";
 
-/// How many subnets are tried.
+/// How many subnets are tried in the search for a free one.
 const SUBNETS: u8 = 200;
 
-/// Creates the network of a new cluster. The error says why it has no driver.
+/// Creates the driver's network in a free subnet, for a new dev cluster. The error explains why the cluster cannot have
+/// the driver.
 pub(super) async fn choose_subnet(state: &State, dir: &Path) -> Result<Subnet, String> {
     if state.runtime != "docker" {
         return Err("the local driver needs --runtime docker".to_owned());
@@ -39,7 +40,7 @@ pub(super) async fn choose_subnet(state: &State, dir: &Path) -> Result<Subnet, S
     Err("the local driver needs a free subnet in 10.251.0.0/16".to_owned())
 }
 
-/// Restores the network, which a reboot removes, and writes the configuration unless it exists.
+/// Recreates the driver's network, which a reboot removes, and writes the driver configuration unless it exists.
 pub(super) async fn prepare(subnet: Subnet, dir: &Path) -> Result<(), Failure> {
     let pinned = local::pin_network(&directory(dir), subnet).await;
     pinned.or_usage(|| "creating the network of the local driver".to_owned())?;
@@ -50,7 +51,8 @@ pub(super) async fn prepare(subnet: Subnet, dir: &Path) -> Result<(), Failure> {
     write_private(&file, &configuration(subnet)).or_usage(|| format!("writing {}", file.display()))
 }
 
-/// Returns the number of deleted machines. The controllers must have stopped, or they would create new ones.
+/// Deletes the driver's machines and returns their number. The controllers must have stopped, or they would create new
+/// machines.
 pub(super) async fn remove(subnet: Subnet, dir: &Path) -> Result<usize, Failure> {
     let removed = local::remove_all(&directory(dir), subnet).await;
     let count = removed.or_usage(|| "deleting the machines".to_owned())?;

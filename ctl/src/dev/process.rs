@@ -1,4 +1,4 @@
-//! Child processes that outlive this one: found, started, recognised, asked to stop.
+//! Finds, starts, identifies and stops child processes that outlive the CLI.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -12,14 +12,15 @@ use tokio::time::Instant;
 
 use crate::failure::{Failure, OrUsage as _};
 
-/// How often a process that is to end is looked at.
+/// How often to check whether a stopping process has exited.
 const POLL: Duration = Duration::from_millis(50);
 
-/// A process is between its start and its command line for microseconds; looks at one that is unclear go on for longer.
+/// How often to check a process that cannot be identified. A new process lacks its command line only for microseconds,
+/// and these retries last longer.
 const LOOKS: u32 = 10;
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Where another program of Berth's is: beside this one, else in the path.
+/// Finds another Berth binary: next to the running one, or else in `PATH`.
 pub(crate) fn find(program: &str) -> Result<PathBuf, Failure> {
     let own = std::env::current_exe().unwrap_or_default();
     let own_folder = own.parent().unwrap_or_else(|| Path::new("/"));
@@ -41,15 +42,15 @@ fn find_in(program: &str, own_folder: &Path, path: &OsStr) -> Result<PathBuf, Fa
     })
 }
 
-/// Has an agent take away what the network of tasks left on this host. It says no where another agent still needs it,
-/// and to whoever could not have made it.
+/// Runs `berth-agent --remove-task-network` to clean up this host's task network. Errors are ignored: the command fails
+/// if another agent still uses the network, or without the privileges that creating it needs.
 pub(super) fn remove_task_network() {
     if let Ok(agent) = find("berth-agent") {
         let _ = Command::new(agent).arg("--remove-task-network").stdin(Stdio::null()).output();
     }
 }
 
-/// Starts a process in a group of its own, so that Ctrl-C at the terminal does not reach it, and returns its id.
+/// Starts a process in its own process group, so that Ctrl-C at the terminal does not reach it, and returns its PID.
 pub(crate) fn start(binary: &Path, arguments: &[String], log: &Path) -> Result<u32, Failure> {
     let starting = || format!("starting {}", binary.display());
     let log = File::options().create(true).append(true).open(log).or_usage(starting)?;
@@ -65,7 +66,8 @@ pub(crate) fn start(binary: &Path, arguments: &[String], log: &Path) -> Result<u
     Ok(child.id())
 }
 
-/// True while `pid` is the process that was started with this data directory; ids are used again, directories not.
+/// Returns whether `pid` is the running process that was started with `data_dir`. PIDs are reused, so the directory
+/// identifies the process.
 pub(super) fn is_running(pid: u32, data_dir: &Path) -> bool {
     for _ in 0..LOOKS {
         match look(pid, data_dir) {
@@ -77,17 +79,17 @@ pub(super) fn is_running(pid: u32, data_dir: &Path) -> bool {
     false
 }
 
-/// What a look at a process tells.
+/// The result of inspecting a process in `/proc`.
 enum Seen {
     Running,
     Ended,
-    /// It has no command line, or another: it is just starting or ending, or its id went to another process.
+    /// The command line is empty or different: the process is starting or exiting, or its PID was reused.
     Unclear,
 }
 
 fn look(pid: u32, data_dir: &Path) -> Seen {
-    // `pid (name) state …`; the name may hold anything, so the last parenthesis counts. An ended process that was not
-    // waited for is a zombie.
+    // The format is `pid (name) state …`. The name may contain anything, so split at the last parenthesis. A process
+    // that has exited but was not reaped is a zombie.
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     if stat.rsplit_once(')').is_none_or(|(_, rest)| rest.trim_start().starts_with(['Z', 'X'])) {
         return Seen::Ended;
@@ -98,7 +100,7 @@ fn look(pid: u32, data_dir: &Path) -> Seen {
     if is_it { Seen::Running } else { Seen::Unclear }
 }
 
-/// Asks a process to end, and makes it when it has not in time.
+/// Sends SIGTERM to a process, and SIGKILL if it has not exited within `patience`.
 pub(crate) async fn stop(pid: u32, data_dir: &Path, patience: Duration) {
     if !is_running(pid, data_dir) {
         return;
@@ -113,7 +115,7 @@ pub(crate) async fn stop(pid: u32, data_dir: &Path, patience: Duration) {
     }
 }
 
-/// The shell has `kill` wherever there is a shell, and this needs no unsafe code.
+/// Sends a signal with the shell's built-in `kill`, which is always available and needs no unsafe code.
 fn signal(pid: u32, name: &str) {
     let _ = Command::new("/bin/sh")
         .args(["-c", "kill -s \"$1\" \"$2\"", "sh", name, &pid.to_string()])
@@ -123,7 +125,7 @@ fn signal(pid: u32, name: &str) {
         .status();
 }
 
-/// The last lines of a log.
+/// Returns the last `lines` lines of a log file.
 pub(crate) fn tail(log: &Path, lines: usize) -> String {
     const ENOUGH_BYTES: u64 = 8 * 1024;
     let read = || -> std::io::Result<String> {
@@ -139,7 +141,7 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// The port itself when it is free on loopback, another free one otherwise.
+/// Returns `preferred` if that port is free on loopback, and otherwise another free port.
 pub(super) fn free_port(preferred: u16) -> u16 {
     use std::net::{Ipv4Addr, TcpListener};
     if TcpListener::bind((Ipv4Addr::LOCALHOST, preferred)).is_ok() {
@@ -160,7 +162,7 @@ mod tests {
         let script = "echo up; exec sleep 600".to_owned();
         let arguments = ["-c".to_owned(), script, dir.path().display().to_string()];
         let pid = start(Path::new("/bin/sh"), &arguments, &log).expect("started");
-        // `sleep` takes over the process and its arguments: only the shell carried the directory.
+        // `exec sleep` replaces the command line; only the shell had the directory among its arguments.
         let deadline = Instant::now() + Duration::from_secs(10);
         while tail(&log, 1) != "up" && Instant::now() < deadline {
             tokio::task::yield_now().await;
@@ -174,7 +176,7 @@ mod tests {
     fn a_process_runs_from_its_start_to_its_end() {
         let dir = tempfile::tempdir().expect("a directory");
         let waits = ["-c".to_owned(), "kill -STOP $$; :".to_owned(), dir.path().display().to_string()];
-        // Its command line is there only a moment after it is.
+        // The command line of a process appears in `/proc` only a moment after the process is spawned.
         let pids = (0..100).map(|_| {
             let pid = start(Path::new("/bin/sh"), &waits, &dir.path().join("log")).expect("started");
             assert!(is_running(pid, dir.path()), "{pid} counts as ended");

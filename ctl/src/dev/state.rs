@@ -1,4 +1,4 @@
-//! What is known of a dev cluster between two runs of the command line: `state.json` in its directory.
+//! The state of a dev cluster that persists between CLI invocations, in `state.json` in its directory.
 
 use std::path::{Path, PathBuf};
 
@@ -9,19 +9,19 @@ use super::process;
 use crate::failure::{Failure, OrUsage as _};
 use crate::profile::write_private;
 
-/// The processes of a dev cluster, and what has to be put back when it goes.
+/// The processes of a dev cluster, and the data that `berth dev down` needs to clean up.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct State {
     pub(crate) members: Vec<Member>,
-    /// `docker` or `sim`.
+    /// The container runtime: `docker` or `sim`.
     pub(crate) runtime: String,
     #[serde(default)]
     pub(crate) docker_host: Option<String>,
-    /// The profile that was current before.
+    /// The CLI profile that was current before `berth dev`. `berth dev down` restores it.
     #[serde(default)]
     pub(crate) previous_profile: Option<String>,
-    /// Ids of the container instances that were seen: their containers are this cluster's.
+    /// The IDs of all container instances seen so far. Their containers belong to this dev cluster.
     #[serde(default)]
     pub(crate) instance_ids: Vec<String>,
     /// The subnet of the `local` driver, if the cluster has one.
@@ -29,11 +29,11 @@ pub(crate) struct State {
     pub(crate) machine_subnet: Option<Subnet>,
 }
 
-/// One process.
+/// One process of a dev cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Member {
-    /// `controller-1`, `agent-2`; also the name of its directory.
+    /// The name of the process and of its data directory, such as `controller-1` or `agent-2`.
     pub(crate) name: String,
     #[serde(flatten)]
     pub(crate) kind: Kind,
@@ -41,7 +41,7 @@ pub(crate) struct Member {
     pub(crate) pid: Option<u32>,
 }
 
-/// What a process is for.
+/// The role of a dev cluster's process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "kind")]
 pub(crate) enum Kind {
@@ -49,16 +49,17 @@ pub(crate) enum Kind {
     Controller {
         port: u16,
         ops_port: u16,
-        /// Where it serves the API as AWS does; 0 is any free one, of a cluster from before there was one.
+        /// The port of the AWS API. 0 means any free port, and is the default for state files from before this field
+        /// existed.
         #[serde(default)]
         aws_port: u16,
     },
     #[serde(rename_all = "camelCase")]
     Agent { zone: String, cpu_units: u64, memory_mib: u64 },
-    /// Brings requests to services.
+    /// The load balancer proxy, which routes requests to services.
     Proxy,
-    /// For a cluster without agents: an agent in an ECS cluster of its own, which gives the proxy its routes to the awsvpc tasks
-    /// of machines.
+    /// An agent in a separate ECS cluster, for a dev cluster that has no other agent. It gives the proxy network routes
+    /// to the `awsvpc` tasks on machines.
     Router,
 }
 
@@ -69,7 +70,7 @@ impl State {
         dir.join("state.json")
     }
 
-    /// The state of the dev cluster in `dir`, when there is one.
+    /// Loads the state of the dev cluster in `dir`. Returns `None` if there is no dev cluster.
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>, Failure> {
         let path = Self::path(dir);
         let reading = || format!("reading {}", path.display());
@@ -80,7 +81,7 @@ impl State {
         }
     }
 
-    /// Writes it back.
+    /// Writes the state to `state.json` in `dir`.
     pub(crate) fn store(&self, dir: &Path) -> Result<(), Failure> {
         let path = Self::path(dir);
         let writing = || format!("writing {}", path.display());
@@ -96,7 +97,7 @@ impl State {
         self.members.iter().filter(|member| matches!(member.kind, Kind::Agent { .. }))
     }
 
-    /// Adds the container instances that the agents have named themselves, and others that are known.
+    /// Records the container instances in the agents' ready files, and those in `others`.
     pub(crate) fn learn_instances(&mut self, dir: &Path, others: impl IntoIterator<Item = String>) {
         let own: Vec<String> =
             self.members.iter().flat_map(|member| instances_of(&member.ready_file(dir))).collect();
@@ -106,13 +107,13 @@ impl State {
         self.instance_ids.dedup();
     }
 
-    /// Where the controllers are.
+    /// Returns the addresses of the controllers.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.controllers().filter_map(Member::address).collect()
     }
 }
 
-/// What an agent's ready file says of it; nothing while there is none.
+/// Returns the container instances in an agent's ready file, or an empty list if there is no file yet.
 fn instances_of(ready_file: &Path) -> Vec<String> {
     #[derive(Default, Deserialize)]
     struct Ready {
@@ -126,7 +127,7 @@ fn instances_of(ready_file: &Path) -> Vec<String> {
 // === impl Member ===
 
 impl Member {
-    /// Where a controller listens.
+    /// Returns the listen address of a controller, or `None` for other processes.
     pub(crate) fn address(&self) -> Option<String> {
         match self.kind {
             Kind::Controller { port, .. } => Some(format!("127.0.0.1:{port}")),
@@ -134,22 +135,20 @@ impl Member {
         }
     }
 
-    /// What it keeps.
     pub(crate) fn data_dir(&self, dir: &Path) -> PathBuf {
         dir.join(&self.name)
     }
 
-    /// What it says.
     pub(crate) fn log_file(&self, dir: &Path) -> PathBuf {
         dir.join(format!("{}.log", self.name))
     }
 
-    /// What it writes when it is ready.
+    /// Returns the path of the file that the process writes when it is ready.
     pub(crate) fn ready_file(&self, dir: &Path) -> PathBuf {
         dir.join(format!("{}.ready.json", self.name))
     }
 
-    /// True while the process that was started for it runs.
+    /// Returns whether the process that was started for this member is still running.
     pub(crate) fn is_running(&self, dir: &Path) -> bool {
         self.pid.is_some_and(|pid| process::is_running(pid, &self.data_dir(dir)))
     }

@@ -1,4 +1,4 @@
-//! Ending a dev cluster: only its processes, or all that it ever made.
+//! Stops a dev cluster's processes, or removes the whole cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use crate::names::short;
 use crate::profile::Profiles;
 use crate::progress::Progress;
 
-/// How long a process may take to end.
+/// How long a process may take to exit before it is killed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long the controllers are asked for what they know, before it goes.
+/// The timeout for listing container instances before the dev cluster is removed.
 const LAST_QUESTION: Duration = Duration::from_secs(3);
 
-/// Stops the processes that are chosen: controllers last, so that the others can say goodbye. Containers and state stay.
+/// Stops the processes that `chosen` selects. Controllers stop last, so that the others can disconnect cleanly.
+/// Containers and state remain.
 pub(crate) async fn stop_processes(
     state: &mut State,
     dir: &Path,
@@ -40,7 +41,7 @@ pub(crate) async fn stop_processes(
     state.store(dir)
 }
 
-/// Removes everything: processes, machines, containers, state and profile.
+/// Removes a dev cluster: its processes, machines, containers, state and profile.
 pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     let Some(mut state) = State::load(dir)? else {
         context.output.note("There is no dev cluster here: nothing to do.");
@@ -73,7 +74,8 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Agents name their instances; any that joined from elsewhere are known to the controllers only.
+/// Records the dev cluster's container instances. Local agents list theirs in ready files, but only the controllers
+/// know of agents that joined from elsewhere.
 async fn learn_instances(state: &mut State, dir: &Path) {
     state.learn_instances(dir, []);
     if !state.controllers().any(|member| member.is_running(dir)) {
@@ -82,13 +84,13 @@ async fn learn_instances(state: &mut State, dir: &Path) {
     let Ok(session) = up::session(state, dir) else {
         return;
     };
-    // Not knowing more than was known at the start is no reason to keep the cluster.
+    // If the call fails, remove the cluster anyway, using the instances that are already known.
     if let Ok(Ok(arns)) = tokio::time::timeout(LAST_QUESTION, api::instance_arns(&session, None)).await {
         state.learn_instances(dir, arns.iter().map(|arn| short(arn).to_owned()));
     }
 }
 
-/// Removes what a dev cluster writes and nothing else: the directory may be somebody's own.
+/// Removes only the files that a dev cluster writes, because the directory may contain the user's own files.
 fn remove_files(state: &State, dir: &Path) -> Result<(), Failure> {
     let removing = || format!("removing the state in {}", dir.display());
     let gone = |result: std::io::Result<()>| match result {
@@ -103,7 +105,7 @@ fn remove_files(state: &State, dir: &Path) -> Result<(), Failure> {
     for file in ["controller.json", "agent.json", "proxy.json", "admin.json", "ca.pem", "state.json"] {
         gone(std::fs::remove_file(dir.join(file)))?;
     }
-    // Not empty: then it holds something that is not ours.
+    // This fails if the directory still contains the user's files, which must stay.
     let _ = std::fs::remove_dir(dir);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Starting a dev cluster, or what of it does not run.
+//! Starts a dev cluster, or those of its processes that are not running.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,23 +22,23 @@ use crate::names::short;
 use crate::profile::{Overrides, Profile, Profiles};
 use crate::progress::Progress;
 
-/// The profile that a dev cluster gets.
+/// The name of the dev cluster's CLI profile.
 pub(crate) const PROFILE: &str = "dev";
 
-/// Longer than a start takes on a slow and busy machine.
+/// How long a dev cluster may take to start. It allows for a slow and busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the leader may take to describe the machine driver.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How often a start is looked at.
+/// How often readiness is checked during startup.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Lines of a log that explain why a process ended.
+/// The number of log lines in the error message for a process that has exited.
 const LOG_LINES: usize = 5;
 
-/// Starts whatever does not run, waits until the cluster works, and makes its profile the current one.
-/// Returns the state; `begun` has the names of the processes that were started, also when it fails.
+/// Starts the processes that are not running, waits until the cluster is ready, and makes its profile the current one.
+/// Adds the names of the started processes to `begun`, even on failure.
 pub(crate) async fn up(
     context: &Context,
     dir: &Path,
@@ -114,7 +114,7 @@ pub(crate) async fn up(
     Ok(state)
 }
 
-/// A session with the dev cluster, whatever the profiles say.
+/// Returns a session with the dev cluster, regardless of the configured profiles.
 pub(super) fn session(state: &State, dir: &Path) -> Result<Session, Failure> {
     let connection = profile(state, dir).into_connection(dir)?;
     Ok(Session { client: Client::new(&connection, &Clock::system()).patient(), cluster: connection.cluster })
@@ -152,11 +152,11 @@ async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failur
     let data_dir = member.data_dir(dir);
     std::fs::create_dir_all(&data_dir).or_usage(|| format!("creating {}", data_dir.display()))?;
     let ready_file = member.ready_file(dir);
-    // Left over from the last time, it would say "ready" of a process that is not.
+    // A ready file from an earlier run would make the new process look ready too early.
     let _ = std::fs::remove_file(&ready_file);
     let pid = process::start(&binary, &arguments, &member.log_file(dir))?;
     state.members[index].pid = Some(pid);
-    // Known before it is ready: whoever comes next finds it, whatever happens to this process.
+    // Store the PID before the process is ready, so that a later command finds it even if this one is killed.
     state.store(dir)?;
     let deadline = Instant::now() + START_TIMEOUT;
     while !ready_file.exists() {
@@ -171,7 +171,7 @@ async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// The failure for the first process that ended by itself, when one has.
+/// Returns a failure for the first process that is not running, or `None` if all are running.
 pub(crate) fn first_ended(state: &State, dir: &Path) -> Option<Failure> {
     state.members.iter().find(|member| !member.is_running(dir)).map(|member| ended(member, dir))
 }
@@ -189,7 +189,7 @@ fn late(what: &str, log: &Path) -> Failure {
         .hint(format!("its log is {}", log.display()))
 }
 
-/// Until there is a leader, all controllers vote and all agents are connected.
+/// Waits until there is a leader, all controllers are voters and all agents are connected.
 async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Progress) -> Result<(), Failure> {
     let (controllers, agents) = (state.controllers().count(), state.agents().count());
     let deadline = Instant::now() + START_TIMEOUT;
@@ -218,7 +218,8 @@ async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Prog
     }
 }
 
-/// A group can be created once the leader has described the driver. The cluster also works without that.
+/// Waits until the leader has described the machine driver, which capacity groups need. A timeout is not an error,
+/// because the rest of the cluster works without it.
 async fn await_drivers(session: &Session) -> Result<(), Failure> {
     let deadline = Instant::now() + DRIVER_TIMEOUT;
     while Instant::now() < deadline {

@@ -1,4 +1,4 @@
-//! What a controller's error status means to the person at the terminal: exit code, text and remedy.
+//! Converts a controller's gRPC error status to an exit code, a message and a hint.
 
 use std::error::Error as _;
 
@@ -7,10 +7,11 @@ use tonic_types::StatusExt as _;
 
 use super::{Exit, Failure};
 
-/// The domain of the error details that Berth's own controllers send; the reason is the AWS exception name.
+/// The domain of the gRPC error details that Berth's controllers send. Their `reason` field holds the AWS exception
+/// name.
 const DOMAIN: &str = "berth.ecs";
 
-/// The failure that a status stands for.
+/// Converts a gRPC status to a failure.
 pub(crate) fn from_status(status: &Status) -> Failure {
     let reason = reason(status);
     let message = match (&reason, status.message()) {
@@ -26,7 +27,7 @@ pub(crate) fn from_status(status: &Status) -> Failure {
     }
 }
 
-/// True when the request surely did not reach any controller, so that sending it elsewhere is safe.
+/// Returns whether the request certainly reached no controller, so that sending it to another one is safe.
 pub(crate) fn was_not_sent(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {
@@ -38,7 +39,7 @@ pub(crate) fn was_not_sent(status: &Status) -> bool {
     false
 }
 
-/// True for the end of a stream that the connection or the controller is to blame for, not the request.
+/// Returns whether a stream ended because the connection or the controller failed, and not because of the request.
 pub(crate) fn is_loss(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -46,7 +47,7 @@ pub(crate) fn is_loss(status: &Status) -> bool {
     ) && reason(status).is_none()
 }
 
-/// The AWS exception name, when the status carries one.
+/// Returns the AWS exception name in a status, if it has one.
 fn reason(status: &Status) -> Option<String> {
     let details = status.get_details_error_info()?;
     (details.domain == DOMAIN && !details.reason.is_empty()).then_some(details.reason)
@@ -61,7 +62,7 @@ fn exit(code: Code, reason: Option<&str>) -> Exit {
     }
 }
 
-/// The exceptions that say "I do not know who you are".
+/// The AWS exceptions that mean that authentication failed.
 const AUTHENTICATION: &[&str] = &[
     "UnrecognizedClientException",
     "InvalidSignatureException",
@@ -89,7 +90,7 @@ fn remedy(code: Code, reason: &str, message: &str) -> Option<&'static str> {
     }
 }
 
-/// Exception name, part of its message, remedy. The first row that fits is taken.
+/// Hints for errors, as (exception name, message substring, hint). The first matching row is used.
 const REMEDIES: &[(&str, &str, &str)] = &[
     (
         "ClusterNotFoundException",

@@ -1,7 +1,7 @@
 //! Finds the images in an archive of `docker save`: an OCI image layout, or Docker's older format with `manifest.json`.
 //!
-//! Nothing is unpacked: a layer is a range of the archive. This module uses nothing else of the crate, because the fuzz target
-//! compiles it on its own.
+//! Nothing is unpacked: a layer is a byte range of the archive. This module must not import the rest of the crate,
+//! because the fuzz target compiles it on its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -9,21 +9,22 @@ use std::io::{self, Read, Seek, SeekFrom};
 use serde_json::Value;
 use tar::EntryType;
 
-/// The largest manifest, index or image configuration. Source: the OCI distribution specification's limit for manifests.
+/// The maximum size of a manifest, index or image configuration. Source: the OCI distribution specification's limit for
+/// manifests.
 const DOCUMENT_BYTES: u64 = 4 << 20;
-/// An image with Docker's maximum of 127 layers has about 500 entries.
+/// The maximum number of entries in an archive. An image with Docker's maximum of 127 layers has about 500.
 const ENTRIES: usize = 65_536;
-/// Manifests and indexes in one archive.
+/// The maximum number of manifests and indexes in one archive.
 const MANIFESTS: usize = 256;
-/// Layers of one image.
+/// The maximum number of layers in one image.
 const LAYERS: usize = 1_024;
-/// Docker stores a repeated layer as one link to the first copy.
+/// The limit on following a chain of links in an archive. Docker stores a repeated layer as one link to the first copy.
 const LINKS: usize = 8;
 
 /// An image for one platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// The configuration, byte for byte.
+    /// The image configuration, byte for byte as in the archive.
     pub(crate) config: Vec<u8>,
     pub(crate) platform: Platform,
     /// The TCP ports of `EXPOSE`, in ascending order.
@@ -31,7 +32,7 @@ pub(crate) struct Image {
     pub(crate) layers: Vec<Layer>,
 }
 
-/// What an image runs on, in OCI's names.
+/// The platform that an image runs on, with OCI's names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Platform {
     pub(crate) os: String,
@@ -39,7 +40,7 @@ pub(crate) struct Platform {
     pub(crate) variant: Option<String>,
 }
 
-/// A layer, and where it is in the archive.
+/// An image layer and its position in the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layer {
     /// The digest of the uncompressed layer, as the configuration states it.
@@ -48,7 +49,7 @@ pub(crate) struct Layer {
     pub(crate) compression: Compression,
 }
 
-/// A range of a file.
+/// A byte range of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) offset: u64,
@@ -63,11 +64,13 @@ pub(crate) enum Compression {
     Zstd,
 }
 
-/// The complete images of an archive, ordered by platform. There is at least one, and at most one for each platform.
+/// Returns the complete images of an archive, ordered by platform. There is at least one, and at most one for each
+/// platform.
 pub(crate) fn read(file: impl Read + Seek) -> io::Result<Vec<Image>> {
     let mut archive = Archive::open(file)?;
     let mut images = archive.oci_images()?;
-    // `manifest.json` has only one platform of an image, but it is what `docker load` has always read.
+    // Prefer `manifest.json`, which `docker load` has always read. It lists only one platform of an image, so the OCI
+    // layout is used if it has several.
     if images.len() < 2 {
         let listed = archive.docker_images();
         if images.is_empty() || listed.as_ref().is_ok_and(|listed| !listed.is_empty()) {
@@ -176,7 +179,8 @@ impl<F: Read + Seek> Archive<F> {
         Ok(images)
     }
 
-    /// An index also lists the platforms that were never pulled, and attestations. Both are skipped.
+    /// Returns the images of the OCI layout. Its index also lists attestations and platforms that were never pulled;
+    /// both are skipped.
     fn oci_images(&mut self) -> io::Result<Vec<Image>> {
         let (mut images, mut seen) = (Vec::new(), BTreeSet::new());
         let mut pending = vec!["index.json".to_owned()];
@@ -202,7 +206,7 @@ impl<F: Read + Seek> Archive<F> {
         Ok(images)
     }
 
-    /// `None` for an attestation, which has the form of an image.
+    /// Reads one image. Returns `None` for an attestation, which has the same structure as an image.
     fn image(&mut self, config_path: &str, layer_paths: &[String]) -> io::Result<Option<Image>> {
         let (config, value) = self.document(config_path)?;
         let platform = Platform {
@@ -247,7 +251,7 @@ fn bytes(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// By magic number, because `manifest.json` has no media types.
+/// Detects a layer's compression by its magic number, because `manifest.json` has no media types.
 fn compression(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Compression> {
     Ok(match bytes(file, Extent { size: extent.size.min(4), ..extent })?.as_slice() {
         [0x1f, 0x8b, 0x08, ..] => Compression::Gzip,
@@ -266,7 +270,7 @@ fn blob_path(descriptor: &Value) -> String {
     format!("blobs/{}", text(&descriptor["digest"]).replacen(':', "/", 1))
 }
 
-/// A path within the archive, without `.` and `..`.
+/// Normalises a path within the archive by resolving `.` and `..`.
 fn normalized(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {

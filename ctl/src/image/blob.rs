@@ -1,4 +1,4 @@
-//! The bytes of a layer as the registry stores them. Everything here blocks.
+//! The bytes of a layer as the registry stores them. All functions in this module do blocking I/O.
 //!
 //! Compression is deterministic, so the same layer always gets the same digest.
 
@@ -13,19 +13,21 @@ use serde::{Deserialize, Serialize};
 
 use super::archive::{Compression, Extent, Layer};
 
-/// About twice as fast as the default of 6, for layers that are a few percent larger. A change gives every image a new digest.
+/// Level 3 is about twice as fast as gzip's default of 6, and layers are only a few percent larger. Changing it gives
+/// every image a new digest.
 const GZIP_LEVEL: u32 = 3;
-/// The compressor's output depends on how its input is split, so this must not change either.
+/// The size of the chunks that are fed to the compressor. It must not change: the compressed bytes, and so the digests,
+/// depend on it.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// What a manifest says about a blob.
+/// The digest and size of a blob, as a manifest lists them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Descriptor {
     pub(crate) digest: String,
     pub(crate) size: u64,
 }
 
-/// A blob and where its bytes are.
+/// A blob's descriptor and the file that holds its bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Blob {
     pub(super) descriptor: Descriptor,
@@ -52,7 +54,8 @@ impl Blob {
         Ok(Self { descriptor: Descriptor::of(bytes), file: Arc::new(file), offset: 0 })
     }
 
-    /// A layer that is already compressed stays as it is. Any other is verified and compressed into a temporary file.
+    /// Returns the blob of a layer. A compressed layer is used as it is; any other is verified and compressed into a
+    /// temporary file.
     pub(super) fn of_layer(archive: Arc<File>, layer: &Layer) -> io::Result<Self> {
         if layer.compression != Compression::None {
             let (descriptor, _) = copy(&archive, layer.extent, io::sink())?;
@@ -69,7 +72,7 @@ impl Blob {
         Ok(Self { descriptor, file: Arc::new(file.into_inner()?), offset: 0 })
     }
 
-    /// At most `limit` bytes, starting at `from`.
+    /// Reads at most `limit` bytes of the blob, starting at offset `from`.
     pub(super) fn part(&self, from: u64, limit: u64) -> io::Result<Vec<u8>> {
         read(&self.file, self.offset + from, limit.min(self.descriptor.size.saturating_sub(from)))
     }
@@ -77,7 +80,7 @@ impl Blob {
 
 // === impl Hashed ===
 
-/// A writer that computes the descriptor of what passes through it.
+/// A writer that computes the descriptor of the bytes written through it.
 struct Hashed<W> {
     target: W,
     hash: Context,
@@ -121,7 +124,7 @@ fn copy<W: Write>(file: &File, extent: Extent, target: W) -> io::Result<(Descrip
     Ok(hashed.finish())
 }
 
-/// By position, because several threads read one archive.
+/// Reads at an offset without seeking, because several threads share one archive file.
 fn read(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, offset)?;

@@ -15,24 +15,24 @@ use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
 use crate::output::Output;
 
-/// The tag of the newest build. Services refer to digests.
+/// The tag of the newest build. Services refer to the image by digest, not by this tag.
 const TAG: &str = "latest";
 
-/// What to build.
+/// The parameters of a `docker build`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Build {
-    /// A folder, or a URL that Docker fetches.
+    /// The build context: a directory, or a URL that Docker fetches.
     pub(crate) context: PathBuf,
     pub(crate) dockerfile: Dockerfile,
-    /// Empty: that of the cluster's hosts.
+    /// The architectures to build for. Empty means the architecture of the cluster's hosts.
     pub(crate) architectures: Vec<Architecture>,
-    /// More flags of `docker build`.
+    /// Additional flags for `docker build`.
     pub(crate) flags: Vec<String>,
-    /// The environment variables that the flags refer to.
+    /// The environment variables that `flags` refer to.
     pub(crate) variables: Vec<(String, String)>,
 }
 
-/// Where the instructions are.
+/// The Dockerfile of a build, as a path or as inline text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Dockerfile {
     Path(PathBuf),
@@ -42,13 +42,14 @@ pub(crate) enum Dockerfile {
 /// A built image in the registry.
 pub(crate) struct Built {
     pub(crate) pushed: Pushed,
-    /// `None` if the image has several.
+    /// The image's architecture, or `None` if it has several.
     pub(crate) architecture: Option<Architecture>,
     /// The TCP ports of `EXPOSE`, in ascending order.
     pub(crate) ports: Vec<u16>,
 }
 
-/// Builds into the repository of `service`. Docker and the registry are checked before the build starts.
+/// Builds an image and pushes it to the repository of `service`. Docker and the registry are checked before the build
+/// starts.
 pub(crate) async fn build(
     context: &Context,
     session: &Session,
@@ -88,7 +89,8 @@ pub(crate) async fn build(
 // === impl Build ===
 
 impl Build {
-    /// Whether Docker fetches the context. Its Dockerfile is then a path within it.
+    /// Returns whether the build context is a URL that Docker fetches. The Dockerfile is then a path within that
+    /// context.
     pub(crate) fn is_remote(&self) -> bool {
         let text = self.context.to_string_lossy();
         text.contains("://") || text.starts_with("git@")
@@ -110,7 +112,8 @@ impl Build {
 
     async fn run(&self, output: &Output, name: &str, architecture: Architecture) -> Result<Source, Failure> {
         let architecture = architecture.oci_name();
-        // The first tag retains the image and so the build cache. A concurrent build may move it, so the second is exported.
+        // The fixed tag retains the image, and with it the build cache. A concurrent build may move that tag, so the
+        // image is exported by a unique tag.
         let lasting = format!("berth-build/{name}:{architecture}");
         let unique = format!("{lasting}-{:032x}", Entropy::system().u128());
         let platform = format!("--platform=linux/{architecture}");

@@ -1,4 +1,4 @@
-//! Remembers what layers were compressed to, so that a layer that the registry has is not compressed again.
+//! Caches the digests of compressed layers, so that a layer that the registry already has is not compressed again.
 //!
 //! The cache only saves time: a missing or damaged file is an empty cache, and concurrent runs may lose entries.
 
@@ -16,13 +16,13 @@ pub(super) struct Cache {
     entries: Vec<Entry>,
 }
 
-/// One layer.
+/// The cache entry of one pushed layer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// The digest of the layer as the archive had it.
+    /// The digest of the layer in the local archive.
     pub(super) local_digest: String,
     pub(super) blob: Descriptor,
-    /// Where it was last pushed to. Another repository can mount it from there.
+    /// The repository to which the layer was last pushed. Another repository can mount it from there.
     pub(super) repository: String,
 }
 
@@ -47,7 +47,7 @@ impl Cache {
         self.entries.retain(|known| known.local_digest != entry.local_digest);
         self.entries.push(entry);
         self.entries.drain(..self.entries.len().saturating_sub(CACHED_LAYERS));
-        // A read-only home folder must not fail a push.
+        // A read-only home directory must not fail a push.
         let _ = self.store();
     }
 

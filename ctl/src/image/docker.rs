@@ -12,13 +12,13 @@ use tokio::process::Command;
 use super::limits::{ERROR_LINES, QUERY_TIMEOUT, SAVE_TIMEOUT};
 use crate::failure::{Failure, OrUsage as _};
 
-/// Where a command writes.
+/// The destination of a `docker` command's output.
 pub(super) enum Sink<'a> {
-    /// Everything goes to standard error as it is written.
+    /// All output goes to standard error as it is written.
     Shown,
-    /// Everything is discarded, unless the command fails.
+    /// The output is shown only if the command fails.
     Hidden,
-    /// Its standard output goes to this file.
+    /// The command's standard output goes to this file.
     File(&'a File),
 }
 
@@ -28,26 +28,26 @@ pub(super) fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// The architecture of the engine, such as `arm64`. Fails if Docker is not usable.
+/// Returns the architecture of the Docker daemon, such as `arm64`. Fails if Docker is not usable.
 pub(super) async fn architecture() -> Result<String, Failure> {
     query("docker version", &["version", "--format", "{{.Server.Arch}}"]).await
 }
 
 /// Exports one local image to an unnamed temporary file.
 pub(super) async fn save(image: &str) -> Result<File, Failure> {
-    // `docker save` would read a name without a tag as all of its tags.
+    // Save the image by ID, because `docker save` would export all tags of a name that has no tag.
     let id = query("docker image inspect", &["image", "inspect", "--format", "{{.Id}}", "--", image]).await?;
     let file = temporary_file()?;
     run("docker save", command(&["save", &id]), Sink::File(&file), SAVE_TIMEOUT).await?;
     Ok(file)
 }
 
-/// Removes a tag of an image that has another one. A tag that stays does no harm.
+/// Removes a tag from an image that has another tag. Errors are ignored, because a leftover tag is harmless.
 pub(super) async fn untag(tag: &str) {
     let _ = query("docker image rm", &["image", "rm", "--no-prune", tag]).await;
 }
 
-/// Runs a command to its end. `name` is what errors call it.
+/// Runs a command to completion. `name` identifies the command in error messages.
 pub(super) async fn run(
     name: &str,
     mut command: Command,
@@ -79,7 +79,7 @@ pub(super) async fn run(
     Err(Failure::usage(format!("`{name}` failed ({status})\n{tail}").trim_end()))
 }
 
-/// A file without a name, so that an interrupted run leaves nothing behind.
+/// Creates an unnamed temporary file, so that an interrupted run leaves nothing behind.
 pub(super) fn temporary_file() -> Result<File, Failure> {
     tempfile::tempfile().or_usage(|| format!("creating a file in {}", std::env::temp_dir().display()))
 }

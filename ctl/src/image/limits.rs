@@ -1,23 +1,25 @@
-//! The limits of building and pushing. Those of archives are in `archive`, which stands alone.
+//! The limits of building and pushing images. The limits of archives are in `archive`, which cannot import other
+//! modules.
 
 use std::time::Duration;
 
-/// A `docker` command that only looks something up. It is killed after its timeout, like the next two.
+/// The timeout of a `docker` command that only looks something up. A command that exceeds its timeout is killed.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// `docker save`, which may copy gigabytes from a remote engine.
+/// The timeout of `docker save`, which may copy gigabytes from a remote Docker daemon.
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// `docker build`. Source: the job limit of GitHub Actions.
+/// The timeout of `docker build`. Source: the job limit of GitHub Actions.
 pub(super) const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
-/// Lines of a failed command's output in its error message.
+/// The number of lines of a failed command's output that its error message includes.
 pub(super) const ERROR_LINES: usize = 30;
 
-/// Layers that are compressed or uploaded at once; others wait. Source: Docker's `max-concurrent-uploads` is 5.
+/// The number of layers that are compressed or uploaded at once; others wait. Source: Docker's `max-concurrent-uploads`
+/// is 5.
 pub(super) const PARALLEL_LAYERS: usize = 4;
-/// How often the upload of one layer is started before the push fails.
+/// The number of attempts to upload one layer before the push fails.
 pub(super) const UPLOAD_ATTEMPTS: u32 = 5;
-/// How often a throttled request is sent before the push fails.
+/// The number of attempts of a throttled request before the push fails.
 pub(super) const THROTTLED_ATTEMPTS: u32 = 8;
-/// The largest part, whatever the controller suggests. Source: ECR's limit for `layerPartBlob`.
+/// The maximum size of an upload part, even if the controller suggests more. Source: ECR's limit for `layerPartBlob`.
 pub(super) const PART_BYTES: u64 = 20 << 20;
-/// Layers whose compressed digests are cached; the oldest are dropped.
+/// The maximum number of layers in the digest cache; the oldest are dropped.
 pub(super) const CACHED_LAYERS: usize = 2_000;

@@ -4,26 +4,27 @@ use std::fmt;
 
 use super::archive::is_digest;
 
-/// A repository, and possibly one image in it.
+/// A repository name with an optional tag or digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Name {
     pub(crate) repository: String,
     pub(crate) reference: Option<Reference>,
 }
 
-/// An image within a repository.
+/// The tag or digest that identifies an image within a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reference {
     Tag(String),
     Digest(String),
 }
 
-/// Source: ECR's `repositoryName`.
+/// The valid lengths of a repository name. Source: ECR's `repositoryName`.
 const REPOSITORY_LENGTH: std::ops::RangeInclusive<usize> = 2..=256;
-/// Source: the OCI distribution specification.
+/// The valid lengths of an image tag. Source: the OCI distribution specification.
 const TAG_LENGTH: std::ops::RangeInclusive<usize> = 1..=128;
 
-/// The repository for the builds of a service. A deployer's permissions cover the names that start with its cluster.
+/// Returns the name of the repository for a service's builds. It starts with the cluster name, because a deployer's
+/// permissions cover only such names.
 pub(crate) fn of_service(cluster: &str, service: &str) -> String {
     let component = |name: &str| {
         let name = name.to_ascii_lowercase();
@@ -60,7 +61,8 @@ impl Name {
         Ok(Self { repository: repository.to_owned(), reference })
     }
 
-    /// The same, but a digest may be its first 12 or more digits, with or without the algorithm.
+    /// Like [`Name::parse`], but a digest may be abbreviated to its first 12 or more digits, with or without the
+    /// algorithm.
     pub(crate) fn parse_abbreviated(text: &str) -> Result<Self, String> {
         let Some((repository, digest)) = text.split_once('@') else { return Self::parse(text) };
         let (algorithm, hex) = digest.split_once(':').unwrap_or(("sha256", digest));
@@ -73,7 +75,7 @@ impl Name {
         })
     }
 
-    /// The name of a local image without its registry. `None` for an image ID or a digest.
+    /// Returns the name of a local image without its registry, or `None` for an image ID or a digest.
     pub(crate) fn of_local(image: &str) -> Option<Self> {
         let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost";
         let path = image.split_once('/').filter(|(first, _)| is_host(first)).map_or(image, |(_, path)| path);
@@ -93,7 +95,8 @@ impl fmt::Display for Name {
     }
 }
 
-/// Source: the OCI distribution specification, `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`.
+/// Returns whether `text` is a valid component of a repository name. Source: the OCI distribution specification,
+/// `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`.
 fn is_component(text: &str) -> bool {
     let is_plain = |char: char| char.is_ascii_lowercase() || char.is_ascii_digit();
     let is_separator = |run: &str| matches!(run, "." | "_" | "__") || run.bytes().all(|byte| byte == b'-');

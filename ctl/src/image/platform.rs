@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::ListContainerInstancesRequest;
 use crate::context::Session;
 use crate::failure::Failure;
 
-/// An architecture that ECS has.
+/// A CPU architecture that ECS supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Architecture {
     Amd64,
@@ -25,7 +25,7 @@ impl Architecture {
         }
     }
 
-    /// The name in an image's configuration.
+    /// Returns the architecture's name in an OCI image configuration.
     pub(super) fn oci_name(self) -> &'static str {
         match self {
             Self::Amd64 => "amd64",
@@ -33,7 +33,8 @@ impl Architecture {
         }
     }
 
-    /// That of the cluster's hosts, or of its groups if it has no hosts. Given both or neither, `local` wins, because it needs no emulation.
+    /// Returns the architecture of the cluster's hosts, or of its capacity groups if it has no hosts. If both
+    /// architectures or neither are found, returns `local`, which builds without emulation.
     pub(super) async fn of_cluster(session: &Session, local: Self) -> Result<Self, Failure> {
         let other = if local == Self::Amd64 { Self::Arm64 } else { Self::Amd64 };
         if local.has_hosts(session).await? {
@@ -42,7 +43,7 @@ impl Architecture {
         if other.has_hosts(session).await? {
             return Ok(other);
         }
-        // Older controllers have no groups.
+        // Older controllers have no capacity groups, so an error counts as no groups.
         let response =
             session.client.call(ListCapacityGroupsRequest { cluster: session.cluster.clone() }).await;
         let offered = response.into_iter().flat_map(|it| it.groups).flat_map(|group| group.architectures);

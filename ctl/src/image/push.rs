@@ -1,7 +1,7 @@
 //! Pushes local images: first the blobs that the repository lacks, then the manifests.
 //!
-//! Manifests are written here and hold only the configuration and the layers. So an unchanged image has the same digest, even if
-//! its builder adds a new attestation to every build.
+//! This module writes its own manifests, which list only the configuration and the layers. An unchanged image therefore
+//! keeps its digest, even if its builder adds a new attestation to every build.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,11 +27,11 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 
-/// Whether the registry is changed.
+/// Whether a push writes to the registry or is a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     Push,
-    /// Only computes the digest.
+    /// Only computes the image's digest.
     DryRun,
 }
 
@@ -43,9 +43,9 @@ pub(crate) struct Pushed {
     #[serde(skip_serializing_if = "Option::is_none")]
     image_tag: Option<String>,
     image_digest: String,
-    /// With the digest: what a task definition names.
+    /// The image's URI with its digest, for use in a task definition.
     pub(crate) image_uri: String,
-    /// Whether the repository did not have this image.
+    /// Whether the image was missing from the repository before the push.
     pub(crate) is_new: bool,
     layers: Vec<PushedLayer>,
 }
@@ -57,13 +57,14 @@ struct PushedLayer {
     uploaded: bool,
 }
 
-/// The layers of one push, which proceed concurrently on one thread.
+/// The state of one push, whose layers are uploaded concurrently on one thread.
 struct Transfer<'a> {
     repository: &'a Repository,
     mode: Mode,
     cache: RefCell<Cache>,
     progress: RefCell<Progress>,
-    /// What each layer is doing, by its short ID. `None` without a terminal, where only results are printed.
+    /// The progress line of each active layer, by its short ID. `None` without a terminal, where only results are
+    /// printed.
     active: Option<RefCell<BTreeMap<String, String>>>,
 }
 
@@ -144,7 +145,8 @@ impl Transfer<'_> {
 
     async fn layer(&self, source: &Source, layer: &Layer) -> Result<PushedLayer, Failure> {
         let id = short_digest(&layer.diff_id);
-        // A layer that is already compressed is pushed as it is. Its diff ID is not verified, so it is no key for the cache.
+        // A layer that is already compressed is pushed as it is. Its diff ID is not verified, so it must not be used as
+        // the cache key.
         let is_plain = layer.compression == Compression::None;
         let key = |blob: &Descriptor| if is_plain { layer.diff_id.clone() } else { blob.digest.clone() };
         let cached = self.cache.borrow().get(&layer.diff_id);
@@ -173,7 +175,8 @@ impl Transfer<'_> {
         Ok(PushedLayer { blob, uploaded })
     }
 
-    /// Whether the repository has the blob, or has mounted it from where it was last pushed to.
+    /// Returns true if the repository already has the blob, or can mount it from the repository to which it was last
+    /// pushed.
     async fn reuse(&self, blob: &Descriptor, last: Option<&Entry>) -> Result<bool, Failure> {
         if self.repository.has_blob(blob).await? {
             return Ok(true);

@@ -1,4 +1,4 @@
-//! The ECR calls of a push. Each of them can be repeated, so a push continues when a controller fails.
+//! The ECR calls of a push. Each call can be retried, so a push continues when a controller fails.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::client::{Client, Operation};
 use crate::context::Session;
 use crate::failure::{Exit, Failure, OrUsage as _};
 
-/// What a controller responds when an upload was lost with another controller, or a part arrived twice.
+/// The exceptions that mean that an upload must restart: it was lost with a failed controller, or a part arrived twice.
 const INTERRUPTED: [&str; 3] = ["UploadNotFoundException", "InvalidLayerPartException", "ServerException"];
 
 /// A repository that may not exist yet.
@@ -26,7 +26,8 @@ pub(crate) struct Repository {
 // === impl Repository ===
 
 impl Repository {
-    /// Fails if the cluster has no registry, or the caller may not use it.
+    /// Looks up the repository `name`, which need not exist. Fails if the cluster has no registry, or the caller may
+    /// not use it.
     pub(crate) async fn open(session: &Session, name: &str) -> Result<Self, Failure> {
         let found = describe(&session.client, name).await.map_err(|failure| Failure {
             message: format!("cannot use the cluster's image registry: {}", failure.message),
@@ -45,7 +46,7 @@ impl Repository {
         self.found.as_ref().is_none_or(|found| found.image_tag_mutability() == "MUTABLE")
     }
 
-    /// What hosts pull from. Only the name, if the repository does not exist.
+    /// Returns the URI from which hosts pull, or only the name if the repository does not exist.
     pub(super) fn uri(&self) -> &str {
         self.found.as_ref().map_or(&self.name, ecr::Repository::berth_uri)
     }
@@ -82,7 +83,8 @@ impl Repository {
         }
     }
 
-    /// Takes a blob from another repository without an upload. False if that has none, or the caller may not read it.
+    /// Mounts a blob from the repository `from`, without an upload. Returns false if `from` lacks the blob, or the
+    /// caller may not read it.
     pub(super) async fn mount(&self, blob: &Descriptor, from: &str) -> bool {
         let request = ecr::InitiateLayerUploadRequest {
             repository_name: self.own(),
@@ -90,12 +92,13 @@ impl Repository {
             mount_digest: Some(blob.digest.clone()),
             ..Default::default()
         };
-        // Without the check, a failed mount would leave an upload open.
+        // Check for the blob first, because a failed mount would leave an upload open.
         has_blob(&self.client, from, blob).await.unwrap_or(false)
             && call(&self.client, request).await.is_ok_and(|started| started.upload_id.is_none())
     }
 
-    /// Uploads a blob, and starts over if the upload is interrupted. `report` gets the bytes that have arrived.
+    /// Uploads a blob, and starts over if the upload is interrupted. Calls `report` with the number of bytes uploaded
+    /// so far.
     pub(super) async fn upload(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
         let (mut attempt, mut backoff) = (1, backoff());
         loop {
@@ -110,7 +113,7 @@ impl Repository {
             }
             attempt += 1;
             tokio::time::sleep(backoff.next_delay()).await;
-            // Perhaps only the last response was lost.
+            // The upload may have succeeded, with only the last response lost.
             if self.has_blob(&blob.descriptor).await? {
                 return Ok(());
             }
@@ -195,7 +198,7 @@ async fn has_blob(client: &Client, repository: &str, blob: &Descriptor) -> Resul
     Ok(call(client, request).await?.layers.iter().any(is_it))
 }
 
-/// A push sends many requests in a short time, so it slows down when it is throttled.
+/// Sends a request, and retries with backoff if it is throttled. A push sends many requests in a short time.
 async fn call<R: Operation>(client: &Client, request: R) -> Result<R::Response, Failure> {
     let mut backoff = backoff();
     for _ in 1..THROTTLED_ATTEMPTS {

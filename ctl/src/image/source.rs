@@ -11,7 +11,7 @@ use crate::failure::{Failure, OrUsage as _};
 use crate::output::Output;
 use crate::progress::Progress;
 
-/// An image for one platform, and the archive that has its layers.
+/// An image for one platform, and the archive that contains its layers.
 pub(crate) struct Source {
     pub(super) archive: Arc<File>,
     pub(super) image: Image,
@@ -20,18 +20,18 @@ pub(crate) struct Source {
 // === impl Source ===
 
 impl Source {
-    /// Every platform of an image that Docker has.
+    /// Exports an image from the local Docker, and returns one source for each of its platforms.
     pub(crate) async fn of_docker(output: &Output, image: &str) -> Result<Vec<Self>, Failure> {
         let _progress = Progress::start(output, "exporting the image from Docker");
         Self::all(docker::save(image).await?).or_usage(|| "reading the archive of `docker save`".to_owned())
     }
 
-    /// Every platform of the image in an archive.
+    /// Reads an image archive, and returns one source for each of its platforms.
     pub(crate) fn of_file(path: &Path) -> Result<Vec<Self>, Failure> {
         let open = || {
             let mut file = File::open(path)?;
             if !file.metadata()?.is_file() {
-                // Layers are read by position, which a pipe does not allow.
+                // Copy the input to a temporary file: layers are read by offset, which a pipe does not allow.
                 let mut copy = tempfile::tempfile()?;
                 io::copy(&mut file, &mut copy)?;
                 file = copy;

@@ -1,9 +1,9 @@
-//! The known name that a misspelt one most likely stands for.
+//! Suggests the known name that is closest to a misspelt one.
 
-/// The candidate closest to `name`, when one is close enough to be worth suggesting.
+/// Returns the candidate that is closest to `name`, if any is close enough to suggest.
 pub(crate) fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wanted = name.to_lowercase();
-    // A third of the letters wrong is a typing mistake; more is another word.
+    // Up to a third of the letters wrong counts as a typo; more counts as a different word.
     let limit = (wanted.chars().count() / 3).clamp(1, 4);
     candidates
         .into_iter()
@@ -13,7 +13,8 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a s
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits between two words: insertions, deletions, substitutions and swapped neighbours.
+/// Returns the edit distance between two words, counting insertions, deletions, substitutions and swaps of adjacent
+/// letters.
 fn distance(left: &str, right: &str) -> usize {
     let left: Vec<char> = left.chars().collect();
     let right: Vec<char> = right.chars().collect();

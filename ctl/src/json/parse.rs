@@ -1,4 +1,4 @@
-//! From JSON to a message. Every mistake is collected and named by its path, so that one run shows them all.
+//! Parses JSON into a protobuf message. All errors are collected with their paths, so that one run reports them all.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::nearest::nearest;
 use super::{Described, is_bare_list, spelling};
 
-/// What is wrong with a document; never empty.
+/// The errors found in a document; never empty.
 #[derive(Debug)]
 pub(crate) struct Mistakes(Vec<Mistake>);
 
@@ -19,7 +19,7 @@ struct Mistake {
     problem: String,
 }
 
-/// Reads a message from AWS-shaped JSON. A null member counts as absent, an unknown one is a mistake.
+/// Parses a message from AWS-style JSON. A null field counts as absent, and an unknown field is an error.
 pub(crate) fn from_value<M: Described>(value: &Json) -> Result<M, Mistakes> {
     let mut parser = Parser::default();
     let message = parser.message(&M::described(), value);
@@ -45,7 +45,7 @@ impl fmt::Display for Mistakes {
 
 impl std::error::Error for Mistakes {}
 
-/// What people hand in alone when they have a list.
+/// The field that the error suggests when a user passes a plain list of containers in place of a task definition.
 const CONTAINERS: &str = "containerDefinitions";
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Parser {
         self.mistake(format!("expected {what}, not {}{remedy}", describe(found)))
     }
 
-    /// Runs `read` one step deeper in the path.
+    /// Runs `read` with `step` appended to the path that errors report.
     fn at<T>(&mut self, step: &str, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let length = self.path.len();
         if !step.starts_with('[') && length > 0 {
@@ -192,7 +192,7 @@ impl Parser {
             .filter(|value| value.number() != 0)
             .map(|value| (spelling(&value), value.number()))
             .collect();
-        // ECS reads the protocol of a port in any case, and nothing else.
+        // ECS ignores case in the protocol of a port, but in no other enum.
         let in_any_case = kind.name() == "TransportProtocol";
         let is_it = |name: &str| name == text || (in_any_case && name.eq_ignore_ascii_case(text));
         if let Some((_, number)) = named.iter().find(|(name, _)| is_it(name)) {
@@ -247,7 +247,7 @@ fn free_form(value: &Json) -> prost_types::Value {
     prost_types::Value { kind: Some(kind) }
 }
 
-/// Why a member is not known, with the one that was probably meant.
+/// Returns the error message for an unknown field, with a suggestion of the field that was probably meant.
 fn unknown(descriptor: &MessageDescriptor, name: &str) -> String {
     let fields: Vec<FieldDescriptor> = descriptor.fields().collect();
     for field in &fields {

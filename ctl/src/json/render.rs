@@ -1,4 +1,4 @@
-//! From a message to JSON or YAML, in the order of the schema, so that what matters comes first.
+//! Serialises a protobuf message as JSON or YAML. Fields are in schema order, which puts the important ones first.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value};
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
@@ -8,19 +8,20 @@ use super::{Described, is_bare_list, spelling, to_dynamic};
 /// A message that serialises as AWS-shaped JSON.
 pub(crate) struct Rendered(DynamicMessage);
 
-/// The message, ready to be written by any serde format.
+/// Wraps a message so that any serde format can serialise it.
 pub(crate) fn render<M: Described>(message: &M) -> Rendered {
     Rendered(to_dynamic(message))
 }
 
-/// The message as a JSON value.
+/// Converts a message to a JSON value.
 pub(crate) fn to_value<M: Described>(message: &M) -> serde_json::Value {
     serde_json::to_value(render(message)).expect("a message has only string keys and finite depth")
 }
 
 struct Message<'a> {
     message: &'a DynamicMessage,
-    /// Lists of the outermost message are written even when empty: a script can iterate over them blindly.
+    /// Whether this is the top-level message. Its lists are written even when empty, so that scripts can iterate over
+    /// them without a check.
     outermost: bool,
 }
 
@@ -49,7 +50,8 @@ impl Message<'_> {
         if self.message.has_field(field) || (self.outermost && field.is_list()) {
             return true;
         }
-        // A member without presence always has a value; only an enum has one that says "nothing".
+        // A scalar field without presence tracking always has a value. Enums are the exception: their default means
+        // unspecified.
         !field.supports_presence() && !field.is_list() && !field.is_map() && field.kind().as_enum().is_none()
     }
 }
@@ -133,7 +135,7 @@ impl Serialize for Single<'_> {
 fn enumeration<S: Serializer>(kind: &Kind, number: i32, serializer: S) -> Result<S::Ok, S::Error> {
     match kind.as_enum().and_then(|kind| kind.get_value(number)) {
         Some(value) => serializer.serialize_str(&spelling(&value)),
-        // A newer controller knows a value that this binary does not.
+        // A newer controller sent an enum value that this binary does not know.
         None => serializer.serialize_str(&format!("UNKNOWN_{number}")),
     }
 }
@@ -171,7 +173,8 @@ fn free_form(value: &prost_types::Value) -> serde_json::Value {
     }
 }
 
-/// The schema keeps numbers of free-form documents as doubles; a whole one is written as it was read.
+/// Converts a number of a `google.protobuf.Value`, which is always a double, to JSON. Whole numbers are written as
+/// integers.
 fn number(value: f64) -> serde_json::Value {
     const EXACT: f64 = 9_007_199_254_740_992.0;
     if value.fract() == 0.0 && value.abs() <= EXACT {

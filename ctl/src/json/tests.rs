@@ -1,4 +1,4 @@
-//! What goes in comes out again, and what is wrong is named.
+//! Tests of JSON round trips and of parse errors.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cmd::task_definition::registrable;
 
-/// Absent, null and empty are the same for lists and maps: the schema does not tell them apart.
+/// Removes null fields, empty lists and empty maps, which the schema does not distinguish from absent ones.
 fn normal(value: &Value) -> Value {
     match value {
         Value::Object(members) => members
@@ -40,7 +40,8 @@ fn task_definitions(dir: &Path) -> Vec<(String, Value)> {
     all
 }
 
-/// Collected documents are not all valid: a number in quotes, a member of another request, Windows' network mode.
+/// Returns whether AWS would also reject the collected document: for a quoted number, a field of another request, or
+/// the Windows network mode.
 fn is_refused_by_aws_too(mistakes: &str) -> bool {
     let known = [
         ".containerPort: expected an integer",
@@ -50,7 +51,7 @@ fn is_refused_by_aws_too(mistakes: &str) -> bool {
     mistakes.lines().all(|line| known.iter().any(|known| line.contains(known)))
 }
 
-/// `BERTH_TASK_DEFINITIONS` names a folder with more of them, as collected from public repositories.
+/// `BERTH_TASK_DEFINITIONS` can name a directory with more task definitions, collected from public repositories.
 #[test]
 fn task_definitions_come_out_as_they_went_in() {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/task-definitions");

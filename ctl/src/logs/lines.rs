@@ -1,4 +1,4 @@
-//! Chunks cut into lines, each under the name of where it came from.
+//! Splits log chunks into lines, and prefixes each line with its task and container.
 
 use std::collections::BTreeMap;
 
@@ -9,35 +9,35 @@ use crate::failure::Failure;
 use crate::names::short_id;
 use crate::output::{Format, Ink, Output};
 
-/// What stands before a line.
+/// The prefix of each log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prefix {
-    /// Nothing: there is one container.
+    /// No prefix, for a single container.
     None,
-    /// The container: there is one task.
+    /// The container name, for a single task with several containers.
     Container,
-    /// Task and container.
+    /// The task ID and the container name.
     Task,
 }
 
-/// Prints the lines of any number of containers.
+/// A printer for the log lines of any number of containers.
 #[derive(Debug)]
 pub(crate) struct Lines {
     output: Output,
     prefix: Prefix,
     timestamps: bool,
-    /// What each container has printed since its last line ended.
+    /// The unfinished last line of each container's standard output and standard error.
     partial: BTreeMap<Place, Vec<u8>>,
-    /// A colour for each container, in the order of appearance.
+    /// The colour index of each container, assigned in order of appearance.
     lanes: BTreeMap<String, usize>,
 }
 
 type Place = (String, String, i32);
 
-/// A line that grows beyond this without an end is printed as it is.
+/// An unterminated line that grows beyond this size is printed without waiting for its newline.
 const MAX_LINE_BYTES: usize = 256 * 1024;
 
-/// A line as a program reads it.
+/// A log line in JSON output.
 #[derive(Serialize)]
 struct Record<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ impl Lines {
         Ok(())
     }
 
-    /// Prints what was left without an end of line.
+    /// Prints the remaining unterminated lines.
     pub(crate) fn finish(&mut self) -> Result<(), Failure> {
         for ((task_id, container, source), bytes) in std::mem::take(&mut self.partial) {
             let chunk = LogChunk { task_id, container, source, ..LogChunk::default() };

@@ -1,4 +1,4 @@
-//! The log of one task as a stream that survives its connection.
+//! The log of one task, as a stream that resumes after a lost connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +12,29 @@ use tonic::Streaming;
 use crate::client::Client;
 use crate::failure::{Failure, from_status, is_loss};
 
-/// Chunks of one task, in the order in which they came.
+/// The log chunks of one task, in order of arrival.
 pub(crate) type LogStream = BoxStream<'static, Result<LogChunk, Failure>>;
 
-/// Whose log.
+/// The task and container whose log is read.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(crate) cluster: String,
-    /// Id or ARN.
+    /// The task ID or ARN.
     pub(crate) task: String,
-    /// Empty: every container.
+    /// The container name. Empty means all containers.
     pub(crate) container: String,
     pub(crate) follow: bool,
 }
 
-/// Where to begin.
+/// The position in a log at which to start reading.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Start {
-    /// Lines from the end; absent: all that is kept.
+    /// The number of most recent lines to read. `None` means all retained lines.
     pub(crate) tail: Option<u32>,
     pub(crate) since: Option<Duration>,
 }
 
-/// A follower that lost its stream this often in a row without a single chunk gives up.
+/// The maximum number of consecutive reconnects without a new chunk before following a log fails.
 const MAX_LOSSES: u32 = 5;
 
 struct Follower {
@@ -43,9 +43,9 @@ struct Follower {
     source: Source,
     start: Start,
     chunks: Option<Streaming<LogChunk>>,
-    /// The newest chunk of each container: what was shown is not shown again.
+    /// The timestamp of the newest chunk of each container and output stream, to skip duplicates after a reconnect.
     newest: BTreeMap<(String, i32), (i64, i32)>,
-    /// Up to here after a reconnect, everything was shown before.
+    /// The value of `newest` at the last reconnect. Chunks up to these timestamps have already been printed.
     resumed: BTreeMap<(String, i32), (i64, i32)>,
     losses: u32,
     ended: bool,
@@ -112,7 +112,8 @@ impl Follower {
         }
     }
 
-    /// The connection broke: go on where it did, a second earlier, and leave out what was shown.
+    /// Prepares to reconnect after a lost connection. Reading restarts two seconds before the newest chunk, and
+    /// duplicates are skipped.
     fn resume(&mut self) {
         self.losses += 1;
         self.chunks = None;

@@ -1,4 +1,4 @@
-//! Controllers, reconcilers and events, for people.
+//! Human-readable views of controllers, reconcilers and events.
 
 use berth_proto::admin::v1::{Controller, Event, Reconciler};
 
@@ -6,10 +6,10 @@ use crate::names::short_id;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, span_ms, time_of_day};
 
-/// A clock that differs from cluster time by more than this is pointed out.
+/// A controller's clock is reported as wrong if it differs from cluster time by more than this.
 const CLOCK_TOLERANCE_MS: i64 = 5_000;
 
-/// One line a controller.
+/// Returns a table with one row for each controller.
 pub(crate) fn controllers(controllers: &[Controller]) -> Table {
     let mut table = Table::new(&[
         ("CONTROLLER", Keep::Always),
@@ -35,7 +35,7 @@ pub(crate) fn controllers(controllers: &[Controller]) -> Table {
     table
 }
 
-/// A line for each wrong clock and each state that differs.
+/// Returns a warning line for each controller whose clock is wrong, or whose state differs from the leader's.
 pub(crate) fn controller_problems(controllers: &[Controller]) -> String {
     let mut text = String::new();
     for controller in controllers {
@@ -54,7 +54,7 @@ pub(crate) fn controller_problems(controllers: &[Controller]) -> String {
     text
 }
 
-/// One line a reconciler.
+/// Returns a table with one row for each reconciler.
 pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -91,7 +91,8 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
     table
 }
 
-/// One line for each quarantined or failing key. A reconciler that has recovered gets one for its last error.
+/// Returns one line for each quarantined or failing key. For a reconciler that has recovered, the line shows its last
+/// error.
 pub(crate) fn failures(reconcilers: &[Reconciler]) -> String {
     let mut lines = String::new();
     for reconciler in reconcilers {
@@ -102,7 +103,8 @@ pub(crate) fn failures(reconcilers: &[Reconciler]) -> String {
             entries.push(("Last error", (&reconciler.last_error_key, &reconciler.last_error)));
         }
         for (label, (key, error)) in entries {
-            // An error can quote the response of an outside server, which must not control the terminal.
+            // Escape the text: an error can quote the response of an outside server, which must not control the
+            // terminal.
             lines += &format!("\n{label}: {} {}: {error:?}", reconciler.name, key.escape_debug());
         }
     }
@@ -117,7 +119,7 @@ fn microseconds(us: u64) -> String {
     }
 }
 
-/// Time of day, what it is about, and what happened.
+/// Returns the columns of an event: its time of day, its resource and its message.
 pub(crate) fn event(event: &Event) -> (String, String, String) {
     let time = event.time.as_ref().map(time_of_day).unwrap_or_default();
     let name = match event.resource_kind.as_str() {

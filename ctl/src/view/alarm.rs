@@ -1,4 +1,4 @@
-//! Alarms, for people.
+//! Formats CloudWatch alarms as tables and text.
 
 use berth_proto::cloudwatch::v1::{AlarmHistoryItem, DescribeAlarmsResponse, Metric, MetricAlarm};
 
@@ -8,7 +8,7 @@ use crate::details::Details;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, date_time};
 
-/// One line an alarm.
+/// Returns a table with one row per alarm.
 pub(crate) fn table(found: &DescribeAlarmsResponse, now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -35,7 +35,7 @@ pub(crate) fn table(found: &DescribeAlarmsResponse, now_unix_ms: i64) -> Table {
     table
 }
 
-/// An alarm with its past.
+/// Returns the detail view of the alarm `name` with its history, or `None` if `found` has no such alarm.
 pub(crate) fn details(
     found: &DescribeAlarmsResponse,
     name: &str,
@@ -65,7 +65,7 @@ pub(crate) fn details(
     Some(details)
 }
 
-/// `CPUUtilization ClusterName=default > 80, 3 × 60 s`.
+/// Formats an alarm's condition, such as `CPUUtilization ClusterName=default > 80, 3 × 60 s`.
 fn condition(alarm: &MetricAlarm) -> String {
     let sign = match alarm.comparison_operator() {
         "GreaterThanThreshold" => ">",

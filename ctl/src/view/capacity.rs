@@ -1,4 +1,4 @@
-//! Groups, machines and drivers as tables and text.
+//! Formats Auto Scaling groups, their machines and machine drivers as tables and text.
 
 use berth_proto::capacity::v1 as pb;
 
@@ -7,7 +7,7 @@ use crate::names::short_id;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, date_time};
 
-/// Activities in a group's description.
+/// The number of recent scaling activities shown in a group's detail view.
 const RECENT_ACTIVITIES: usize = 5;
 
 pub(crate) fn table(groups: &[pb::Group], now_unix_ms: i64) -> Table {
@@ -124,14 +124,15 @@ pub(crate) fn driver(driver: &pb::Driver, now_unix_ms: i64) -> Details {
     details
 }
 
-/// Such as `workers: 1/3 in service, 2 starting`.
+/// Formats a group's scaling progress, such as `workers: 1/3 in service, 2 starting`.
 pub(crate) fn progress(group: &pb::Group) -> String {
     let problem =
         if group.problem.is_empty() { String::new() } else { format!(". {}", one_line(&group.problem)) };
     format!("{}: {}{problem}", group.name, size(group))
 }
 
-/// What a group does about its waiting tasks, for the output of a command that waits for tasks.
+/// Describes how an Auto Scaling group is responding to tasks that wait for capacity, for a command's progress line.
+/// Returns `None` if there is nothing to report.
 pub(crate) fn growth(group: &pb::Group) -> Option<String> {
     let name = &group.name;
     if group.waiting_tasks == 0 {
@@ -146,7 +147,7 @@ pub(crate) fn growth(group: &pb::Group) -> Option<String> {
     }
 }
 
-/// Such as `InProgress, 1 of 4 machines replaced`.
+/// Formats the progress of an instance refresh, such as `InProgress, 1 of 4 machines replaced`.
 pub(crate) fn refresh(refresh: &pb::Refresh) -> String {
     let replaced = refresh.total.saturating_sub(refresh.remaining);
     let text = format!("{}, {replaced} of {} replaced", refresh.status, plural(refresh.total, "machine"));
@@ -257,7 +258,8 @@ fn status(text: &str) -> Cell {
     Cell::toned(text, tone)
 }
 
-/// Drivers' messages and machines' console output may have line breaks and escape sequences.
+/// Collapses text into one line without control characters. Driver messages and machine console output may contain line
+/// breaks and escape sequences.
 fn one_line(text: &str) -> String {
     let words = text.split(|char: char| char.is_whitespace() || char.is_control());
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")

@@ -1,11 +1,12 @@
-//! A series of figures as columns of a terminal.
+//! Draws a series of data points as a bar chart in the terminal.
 
-/// How full a place is, in eighths.
+/// The characters for a chart cell that is 0 to 8 eighths full.
 const LEVELS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const HEIGHT: usize = 8;
 
-/// One column for each figure, from nothing to the highest; a column without one stays empty. `ends` stand below the first and the last.
-/// Columns are as thick as fit into `room` places.
+/// Returns the lines of a bar chart with one bar per data point, scaled from zero (or the lowest negative value) to the
+/// highest value. A missing data point leaves a gap. `ends` are the labels below the first and last bars. Bars are as
+/// wide as fits into `room` characters.
 pub(crate) fn columns(figures: &[Option<f64>], ends: [&str; 2], room: usize) -> Vec<String> {
     let thick = (room / figures.len().max(1)).max(1);
     let highest = figures.iter().flatten().copied().fold(0.0, f64::max);
@@ -32,16 +33,17 @@ pub(crate) fn columns(figures: &[Option<f64>], ends: [&str; 2], room: usize) -> 
     lines
 }
 
-/// How full the place in this row is where a column reaches so far, from 0 to 1. What is there is seen.
+/// Returns the character to draw in `row` for a bar whose height is `part` (0 to 1) of the chart. A bar is at least one
+/// eighth of a row high, so that every data point is visible.
 fn level(part: f64, row: usize) -> char {
     let eighths = (HEIGHT * (LEVELS.len() - 1)) as f64 * part;
-    // Between 0 and 64.
+    // The value is between 0 and 64, so the cast is safe.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
     let eighths = (eighths.round() as usize).max(1);
     LEVELS[eighths.saturating_sub(row * (LEVELS.len() - 1)).min(LEVELS.len() - 1)]
 }
 
-/// A figure with as many digits as are worth reading.
+/// Formats a number compactly, with fewer decimals for larger values.
 pub(crate) fn number(value: f64) -> String {
     let text = match value.abs() {
         100_000.0.. => format!("{value:.3e}"),

@@ -1,4 +1,4 @@
-//! Clusters, for people.
+//! Formats ECS clusters as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Cluster, ClusterSetting};
@@ -7,7 +7,7 @@ use super::{count, tags};
 use crate::details::Details;
 use crate::table::{Cell, Keep, Table};
 
-/// One line a cluster.
+/// Returns a table with one row per cluster.
 pub(crate) fn table(clusters: &[Cluster]) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -32,7 +32,7 @@ pub(crate) fn table(clusters: &[Cluster]) -> Table {
     table
 }
 
-/// Everything about one cluster.
+/// Returns the detail view of a cluster.
 pub(crate) fn details(cluster: &Cluster) -> Details {
     let setting = |setting: &ClusterSetting| format!("{}={}", setting.name().aws_name(), setting.value());
     let mut details = Details::new();

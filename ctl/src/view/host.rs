@@ -76,7 +76,7 @@ pub(crate) fn controller_keys(controllers: &[ControllerKeys]) -> Table {
     table
 }
 
-/// `agent on a, proxy on b and 7 more`.
+/// Lists sessions by component and host, such as `agent on a, proxy on b and 7 more`.
 pub(crate) fn sessions<'a>(sessions: impl IntoIterator<Item = &'a SharedKeySession>) -> String {
     const SHOWN: usize = 10;
     let mut sessions = sessions.into_iter();

@@ -16,7 +16,7 @@ pub(crate) fn table(images: &[ImageDetail], now_unix_ms: i64) -> Table {
         ("AGE", Keep::IfRoom(3)),
         ("USED BY", Keep::Sentence(1)),
     ]);
-    // The platforms of a multi-platform image are not images of their own to a user.
+    // Hide the untagged per-platform images of a multi-platform image: users do not think of them as separate images.
     for image in images.iter().filter(|image| !image.is_in_index() || !image.image_tags.is_empty()) {
         table.row([
             image.repository_name().into(),
@@ -30,7 +30,7 @@ pub(crate) fn table(images: &[ImageDetail], now_unix_ms: i64) -> Table {
     table
 }
 
-/// Such as `default/web, default/api (rollback)`.
+/// Lists the services and tasks that use an image, such as `default/web, default/api (rollback)`.
 pub(crate) fn users(image: &ImageDetail) -> String {
     let one = |user: &ImageUser| match &user.service {
         Some(service) if user.is_rollback() => format!("{}/{service} (rollback)", user.cluster()),

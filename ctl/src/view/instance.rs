@@ -1,4 +1,4 @@
-//! Container instances, for people.
+//! Formats container instances as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Attribute, ContainerInstance, Resource};
@@ -9,12 +9,12 @@ use crate::names::{short, short_id};
 use crate::table::{Cell, Keep, Table};
 use crate::time::{age, date_time};
 
-/// What the attributes begin with that say how a host isolates tasks of Fargate.
+/// The prefix of the attributes that list the isolation levels a host offers to Fargate tasks.
 const ISOLATION: &str = "berth.isolation.";
-/// The attribute that says in which zone a host is.
+/// The attribute that holds a host's availability zone.
 const ZONE: &str = "ecs.availability-zone";
 
-/// One line a container instance.
+/// Returns a table with one row per container instance.
 pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("INSTANCE", Keep::Always),
@@ -48,7 +48,7 @@ pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table 
     table
 }
 
-/// IMPAIRED takes the place of ACTIVE while a health check fails.
+/// Returns the instance's status, with IMPAIRED instead of ACTIVE while a health check fails.
 fn status(instance: &ContainerInstance) -> &str {
     if instance.status() == "ACTIVE" && !faults(instance).is_empty() { "IMPAIRED" } else { instance.status() }
 }
@@ -64,7 +64,7 @@ pub(crate) fn faults(instance: &ContainerInstance) -> Vec<String> {
         .collect()
 }
 
-/// Running tasks, and those that are not yet.
+/// Formats the number of running tasks, with any pending tasks in brackets: `2 (+1)`.
 fn tasks(instance: &ContainerInstance) -> String {
     match instance.pending_tasks_count() {
         0 => instance.running_tasks_count().to_string(),
@@ -72,7 +72,7 @@ fn tasks(instance: &ContainerInstance) -> String {
     }
 }
 
-/// `3072 of 4096`.
+/// Formats the remaining and registered amounts of a resource, such as `3072 of 4096`.
 fn free(instance: &ContainerInstance, resource: &str) -> String {
     match (amount(&instance.remaining_resources, resource), amount(&instance.registered_resources, resource))
     {
@@ -89,13 +89,14 @@ fn attribute<'a>(attributes: &'a [Attribute], name: &str) -> &'a str {
     attributes.iter().find(|attribute| attribute.name() == name).map(Attribute::value).unwrap_or_default()
 }
 
-/// True for what agents say of themselves so that task definitions can require it: long, and rarely what is looked for.
+/// Returns true for capability attributes, which agents register so that task definitions can require them. They are
+/// long and rarely of interest to users.
 fn is_capability(attribute: &Attribute) -> bool {
     let name = attribute.name();
     name.starts_with("ecs.capability.") || name.starts_with("com.amazonaws.ecs.capability.")
 }
 
-/// Attributes as a table; without capabilities, unless they are wanted.
+/// Returns a table of attributes. Capability attributes are included only if `with_capabilities` is set.
 pub(crate) fn attributes(attributes: &[Attribute], with_capabilities: bool) -> Table {
     let mut table =
         Table::new(&[("INSTANCE", Keep::Always), ("NAME", Keep::Always), ("VALUE", Keep::Always)]);
@@ -109,7 +110,7 @@ pub(crate) fn attributes(attributes: &[Attribute], with_capabilities: bool) -> T
     table
 }
 
-/// Everything about one container instance.
+/// Returns the detail view of a container instance.
 pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capabilities: bool) -> Details {
     let version = instance.version_info.clone().unwrap_or_default();
     let attribute = |attribute: &Attribute| match attribute.value() {
@@ -144,7 +145,7 @@ pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capab
     details
 }
 
-/// The best that tasks of Fargate get there.
+/// Returns the strongest isolation level that the instance offers to Fargate tasks, or "" if it offers none.
 fn isolation(attributes: &[Attribute]) -> &str {
     let offered =
         |level: &&&str| attributes.iter().any(|one| one.name().strip_prefix(ISOLATION) == Some(**level));

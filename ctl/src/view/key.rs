@@ -1,11 +1,11 @@
-//! Access keys, for people.
+//! Formats access keys as tables and text.
 
 use berth_proto::admin::v1::AccessKey;
 
 use crate::table::{Cell, Keep, Table};
 use crate::time::{age, span_ms, unix_ms};
 
-/// One line a key.
+/// Returns a table with one row per access key.
 pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("ACCESS KEY", Keep::Always),
@@ -39,7 +39,7 @@ pub(crate) fn role(key: &AccessKey) -> String {
     }
 }
 
-/// How long a key still works.
+/// Formats the time until a key expires: `never`, `expired`, or `in` and a duration.
 pub(crate) fn expiry(key: &AccessKey, now_unix_ms: i64) -> String {
     match key.expires_at.as_ref().map(|at| unix_ms(at) - now_unix_ms) {
         None => "never".to_owned(),
@@ -48,7 +48,7 @@ pub(crate) fn expiry(key: &AccessKey, now_unix_ms: i64) -> String {
     }
 }
 
-/// A new key, the only time that its secret is shown.
+/// Returns a table with a newly created key. This is the only time that its secret is shown.
 pub(crate) fn made(id: &str, secret: &str) -> Table {
     let mut table = Table::new(&[("ACCESS KEY", Keep::Always), ("SECRET ACCESS KEY", Keep::Always)]);
     table.row([id.into(), secret.into()]);

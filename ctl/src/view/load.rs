@@ -1,4 +1,4 @@
-//! How busy a cluster is, for people.
+//! Formats the CPU and memory usage of a cluster, its services and its tasks.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use indicatif::BinaryBytes;
 
 use crate::table::{Cell, Keep, Surface, Table, Tone};
 
-/// Who uses more than this share of what is reserved is busy, and then short of it.
+/// Usage as a percentage of the reservation is highlighted as busy from `BUSY`, and as bad from `SHORT`.
 const BUSY: f64 = 80.0;
 const SHORT: f64 = 100.0;
-/// The least that is shown of either table, however low a terminal is.
+/// The minimum number of rows shown of the service table and of the task table, however short the terminal is.
 const FEWEST_ROWS: usize = 3;
-/// What stands on a page beside the rows: the cluster, two titles, an empty line and two counts of what is left out.
+/// The number of lines on a page that are not table rows: the cluster summary, two table headers, an empty line and two
+/// counts of omitted rows.
 const FRAME: usize = 7;
 
-/// What is reserved, and used of it as far as that is known.
+/// The reserved amount of a resource, and the used amount if it is known.
 #[derive(Clone, Copy, Default)]
 struct Share {
     reserved: f64,
@@ -29,7 +30,8 @@ struct Row {
     memory: Share,
 }
 
-/// The cluster, its services and its tasks, the busiest first; no more than fits into so many lines.
+/// Renders the usage of the cluster, its services and its tasks, busiest first. Omits rows that do not fit into `lines`
+/// lines.
 pub(crate) fn page(
     cluster: &str,
     load: &DescribeLoadResponse,
@@ -117,7 +119,7 @@ pub(crate) fn page(
 }
 
 fn headline(cluster: &str, load: &DescribeLoadResponse, all: &Row) -> String {
-    // Hosts have less than 2⁵³ of anything.
+    // A cluster's CPU units and MiB of memory are far below 2⁵³, so the casts are exact.
     #[expect(clippy::cast_precision_loss, reason = "see above")]
     let (cpu, memory) = (load.cpu_units as f64, load.memory_mib as f64);
     let part = |share: Share, of: f64, text: fn(f64) -> String| {
@@ -144,7 +146,7 @@ fn left_out(count: usize, what: &str) -> String {
     if count == 0 { String::new() } else { format!("and {count} more {what}\n") }
 }
 
-/// As much of an id as tells things apart.
+/// Returns the first 12 characters of an id, which are enough to distinguish it.
 fn beginning(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
@@ -154,7 +156,7 @@ fn units(units: f64) -> String {
 }
 
 fn mib(mib: f64) -> String {
-    // Nobody has less than nothing, and what is more than 2⁶⁴ is as good as that.
+    // Memory amounts are never negative, and saturating at 2⁶⁴ bytes is harmless.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
     let bytes = (mib * f64::from(1 << 20)) as u64;
     BinaryBytes(bytes).to_string()
@@ -195,7 +197,7 @@ impl Share {
         };
     }
 
-    /// What is used, what is reserved, and how much of that is used.
+    /// Returns three cells: the used amount, the reserved amount, and usage as a percentage of the reservation.
     fn cells(self, text: fn(f64) -> String) -> [Cell; 3] {
         let used = self.used.map(text).unwrap_or_default();
         let percent = self.used.filter(|_| self.reserved > 0.0).map(|used| 100.0 * used / self.reserved);

@@ -1,4 +1,4 @@
-//! Load balancers, for people.
+//! Formats load balancers as tables and text.
 
 use berth_proto::elb::v2::{
     Action, Listener, LoadBalancer, LoadBalancerAddress, Rule, RuleCondition, TargetHealthDescription,
@@ -7,14 +7,14 @@ use berth_proto::elb::v2::{
 use crate::details::Details;
 use crate::table::{Cell, Keep, Table};
 
-/// A load balancer with all that belongs to it.
+/// A load balancer with its listeners and target groups.
 pub(crate) struct Known {
     pub(crate) balancer: LoadBalancer,
     pub(crate) ports: Vec<Port>,
     pub(crate) groups: Vec<Group>,
 }
 
-/// A listener and its rules, the default one at the end.
+/// A listener and its rules, with the default rule last.
 pub(crate) struct Port {
     pub(crate) listener: Listener,
     pub(crate) rules: Vec<Rule>,
@@ -26,7 +26,7 @@ pub(crate) struct Group {
     pub(crate) targets: Vec<TargetHealthDescription>,
 }
 
-/// One line a load balancer.
+/// Returns a table with one row per load balancer.
 pub(crate) fn table(all: &[Known]) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -48,14 +48,15 @@ pub(crate) fn table(all: &[Known]) -> Table {
     table
 }
 
-/// Where people reach it: its own address, or the name that leads to the hosts with a proxy.
+/// Returns the address at which clients reach a load balancer: its virtual IP if it has one, otherwise the first host
+/// address that it is restricted to, otherwise its DNS name.
 pub(crate) fn address(balancer: &LoadBalancer) -> &str {
     let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
     let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();
     own.map_or(name, LoadBalancerAddress::ip_address)
 }
 
-/// Everything about one.
+/// Returns the detail view of a load balancer, with its rules and targets.
 pub(crate) fn details(known: &Known) -> Details {
     let balancer = &known.balancer;
     let mut details = Details::new();
@@ -111,7 +112,7 @@ fn state(target: &TargetHealthDescription) -> &str {
     target.target_health.as_ref().map_or("", |health| health.state())
 }
 
-/// `web` of `…:targetgroup/web/0123456789abcdef`.
+/// Extracts a target group's name from its ARN: `web` from `…:targetgroup/web/0123456789abcdef`.
 fn group_name(arn: &str) -> &str {
     arn.rsplit('/').nth(1).unwrap_or(arn)
 }

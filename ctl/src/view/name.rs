@@ -1,4 +1,4 @@
-//! Names of services, for people.
+//! Formats the DNS names of services as tables and text.
 
 use berth_proto::admin::v1::ServiceName;
 use berth_proto::agent::v1::{Name, NamedInstance};
@@ -6,7 +6,7 @@ use berth_proto::agent::v1::{Name, NamedInstance};
 use crate::details::Details;
 use crate::table::{Cell, Keep, Table, Tone};
 
-/// One line a name.
+/// Returns a table with one row per DNS name.
 pub(crate) fn table(names: &[ServiceName]) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -20,7 +20,8 @@ pub(crate) fn table(names: &[ServiceName]) -> Table {
         table.row([
             told.name.as_str().into(),
             port(name).into(),
-            // Load balancers have several ports, and a proxy on each host that answers for them.
+            // A load balancer's name has several ports and is served by the proxy on each host, so it has no instance
+            // count.
             if name.port == 0 && !told.endpoint.is_empty() { "proxy".into() } else { answers(&told) },
             name.services.join(", ").into(),
             name.clients.join(", ").into(),
@@ -29,7 +30,7 @@ pub(crate) fn table(names: &[ServiceName]) -> Table {
     table
 }
 
-/// Everything about one name.
+/// Returns the detail view of a service's DNS name, with its registered instances.
 pub(crate) fn details(name: &ServiceName) -> Details {
     let told = name.name.clone().unwrap_or_default();
     let ttls: Vec<String> =
@@ -51,7 +52,7 @@ pub(crate) fn details(name: &ServiceName) -> Details {
     details
 }
 
-/// The port that clients connect to; none where each instance has its own.
+/// Formats the port that clients connect to. If the name has no single port, lists the distinct ports of its instances.
 fn port(name: &ServiceName) -> String {
     let own = name.name.iter().flat_map(|told| &told.instances).map(|one| one.port);
     let ports: std::collections::BTreeSet<u32> = own.filter(|port| *port != 0).collect();
@@ -61,7 +62,7 @@ fn port(name: &ServiceName) -> String {
     }
 }
 
-/// `2/3`: how many are well of all.
+/// Formats the number of healthy instances out of all instances, such as `2/3`.
 fn answers(told: &Name) -> Cell {
     let (all, well) = (told.instances.len(), told.instances.iter().filter(|one| !one.is_ill).count());
     let tone = match well {

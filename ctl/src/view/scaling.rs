@@ -1,4 +1,4 @@
-//! How the number of tasks of a service follows its load, for people.
+//! Formats a service's auto scaling configuration and history as text.
 
 use berth_proto::autoscaling::v1::{ScalableTarget, ScalingActivity, ScalingPolicy, ScheduledAction};
 
@@ -6,7 +6,8 @@ use crate::details::Details;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::date_time;
 
-/// Bounds, policies, schedules, and what came of them.
+/// Returns the detail view of a service's auto scaling: its task count limits, policies, schedules and scaling
+/// activities.
 pub(crate) fn details(
     name: &str,
     target: &ScalableTarget,

@@ -47,12 +47,12 @@ pub(crate) fn details(job: &Job, runs: &[Run], now_unix_ms: i64) -> Details {
     details
 }
 
-/// Such as `FAILED: container job exited with code 3`.
+/// Formats a run's status and reason, such as `FAILED: container job exited with code 3`.
 pub(crate) fn outcome(run: &Run) -> String {
     if run.reason.is_empty() { run.status.clone() } else { format!("{}: {}", run.status, run.reason) }
 }
 
-/// The next fire time, or why there is none.
+/// Formats the time of a job's next run, or the reason why no run is scheduled.
 pub(crate) fn next_run(job: &Job) -> String {
     match &job.next_run_at {
         Some(time) => date_time(Some(time)),

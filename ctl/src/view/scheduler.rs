@@ -1,4 +1,4 @@
-//! Explanations, drains and moves, for people.
+//! Formats placement explanations, instance drains and rebalancing moves as tables and text.
 
 use berth_proto::scheduler::v1::{Drain, DrainPhase, ExplainResponse, RebalanceResponse, RefusalGroup};
 
@@ -6,7 +6,7 @@ use crate::names::short_id;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::date_time;
 
-/// The summary, and the refusals counted.
+/// Formats a placement explanation: its summary, and the number of instances that rejected the task for each reason.
 pub(crate) fn explained(response: &ExplainResponse) -> String {
     let mut text = response.summary.clone();
     if !response.groups.is_empty() {
@@ -24,7 +24,7 @@ pub(crate) fn explained(response: &ExplainResponse) -> String {
     text
 }
 
-/// One line an instance.
+/// Returns a table with one row per container instance, showing whether the task fits there and why not.
 pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
     let mut table = Table::new(&[
         ("INSTANCE", Keep::Always),
@@ -50,7 +50,7 @@ pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
     table
 }
 
-/// One line a task that a drain waits for, and one for each drain that waits for none.
+/// Returns a table with one row per task that blocks a drain, and one row for each drain that no task blocks.
 pub(crate) fn drains(drains: &[Drain]) -> Table {
     let mut table = Table::new(&[
         ("INSTANCE", Keep::Always),
@@ -84,7 +84,7 @@ pub(crate) fn drains(drains: &[Drain]) -> Table {
     table
 }
 
-/// One line a move.
+/// Returns a table with one row per task that rebalancing moves.
 pub(crate) fn moves(response: &RebalanceResponse) -> Table {
     let mut table = Table::new(&[
         ("SERVICE", Keep::Always),
@@ -109,7 +109,7 @@ pub(crate) fn moves(response: &RebalanceResponse) -> Table {
     table
 }
 
-/// `5 instances: memory; 2: port 8080 taken`.
+/// Formats the number of instances per rejection reason, such as `5 instances: memory; 2: port 8080 taken`.
 fn groups(groups: &[RefusalGroup]) -> String {
     let one = |(place, group): (usize, &RefusalGroup)| match (place, group.instances) {
         (0, 1) => format!("1 instance: {}", group.reason),

@@ -1,4 +1,4 @@
-//! Parameters and secrets, for people. Never their values.
+//! Formats SSM parameters and secrets as tables. Their values are never shown.
 
 use berth_proto::secretsmanager::v1::SecretListEntry;
 use berth_proto::ssm::v1::ParameterMetadata;
@@ -6,7 +6,7 @@ use berth_proto::ssm::v1::ParameterMetadata;
 use crate::table::{Cell, Keep, Table};
 use crate::time::age;
 
-/// One line a parameter.
+/// Returns a table with one row per parameter.
 pub(crate) fn parameters(parameters: &[ParameterMetadata], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -27,7 +27,7 @@ pub(crate) fn parameters(parameters: &[ParameterMetadata], now_unix_ms: i64) -> 
     table
 }
 
-/// One line a secret.
+/// Returns a table with one row per secret.
 pub(crate) fn secrets(secrets: &[SecretListEntry], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),

@@ -1,11 +1,11 @@
-//! Security groups, for people.
+//! Formats security groups as tables.
 
 use berth_proto::admin::v1::SecurityGroup;
 use berth_proto::agent::v1::SecurityGroupRule;
 
 use crate::table::{Keep, Table};
 
-/// One line a rule; a group without any has a line all the same.
+/// Returns a table with one row per security group rule. A group without rules still gets one row.
 pub(crate) fn groups(groups: &[SecurityGroup]) -> Table {
     let mut table = Table::new(&[
         ("SECURITY GROUP", Keep::Always),

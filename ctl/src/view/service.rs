@@ -1,4 +1,4 @@
-//! Services, for people.
+//! Formats ECS services as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Deployment, PlacementConstraint, PlacementStrategy, Service, ServiceEvent};
@@ -9,10 +9,10 @@ use crate::names::short;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, date_time, span_ms, time_of_day, unix_ms};
 
-/// Events shown with a description; `berth service events` shows all that are kept.
+/// The number of events in a service's detail view. `berth service events` shows all retained events.
 const EVENTS_SHOWN: usize = 10;
 
-/// One line a service.
+/// Returns a table with one row per service.
 pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
@@ -43,7 +43,8 @@ pub(crate) fn table(services: &[Service], now_unix_ms: i64) -> Table {
     table
 }
 
-/// `6/6`, and how many more are lost: their hosts do not answer, so nobody knows whether they run.
+/// Formats the running and desired task counts, such as `6/6`, followed by the number of lost tasks. A task is lost if
+/// its host is unreachable, so it is unknown whether it still runs.
 fn running(service: &Service) -> Cell {
     let (running, desired) = (service.running_count(), service.desired_count());
     match lost(service) {
@@ -52,7 +53,7 @@ fn running(service: &Service) -> Cell {
     }
 }
 
-/// `, 2 lost`; nothing when none is.
+/// Formats the number of lost tasks as a suffix such as `, 2 lost`. Returns an empty string if no task is lost.
 pub(crate) fn lost(service: &Service) -> String {
     match service.lost_count() {
         0 => String::new(),
@@ -60,7 +61,7 @@ pub(crate) fn lost(service: &Service) -> String {
     }
 }
 
-/// `2/3`: green when it is what was asked for.
+/// Formats the running and desired task counts, such as `2/3`, in green if they are equal.
 fn ratio(running: i32, desired: i32) -> Cell {
     let tone = match running {
         _ if running == desired => Tone::Good,
@@ -70,12 +71,12 @@ fn ratio(running: i32, desired: i32) -> Cell {
     Cell::toned(format!("{running}/{desired}"), tone)
 }
 
-/// The deployment that is meant to stay.
+/// Returns the service's PRIMARY deployment, which replaces all its other deployments.
 pub(crate) fn primary(service: &Service) -> Option<&Deployment> {
     service.deployments.iter().find(|deployment| deployment.status() == "PRIMARY")
 }
 
-/// Everything about one service.
+/// Returns the detail view of a service.
 pub(crate) fn details(service: &Service, now_unix_ms: i64) -> Details {
     let mut details = Details::new();
     details
@@ -171,7 +172,8 @@ fn deployments(deployments: &[Deployment], now_unix_ms: i64) -> Table {
     table
 }
 
-/// When a deployment whose tasks failed starts the next ones.
+/// Describes when a deployment that is backing off after task failures starts its next tasks. Returns `None` if it is
+/// not backing off.
 fn waiting(deployment: &Deployment, now_unix_ms: i64) -> Option<String> {
     let at = deployment.next_attempt_at.as_ref()?;
     let left = span_ms(unix_ms(at) - now_unix_ms);
@@ -179,12 +181,12 @@ fn waiting(deployment: &Deployment, now_unix_ms: i64) -> Option<String> {
     Some(format!("{} starts its next tasks in {left}; the last one failed: {reason}", deployment.id()))
 }
 
-/// One event, with its age.
+/// Formats a service event as one line, prefixed with its age.
 pub(crate) fn event_line(event: &ServiceEvent, now_unix_ms: i64) -> String {
     format!("{:>5}  {}", age(event.created_at.as_ref(), now_unix_ms), event.message())
 }
 
-/// One event, with its time of day.
+/// Formats a service event as one line, prefixed with its time of day.
 pub(crate) fn timed_event_line(event: &ServiceEvent) -> String {
     let time = event.created_at.as_ref().map(time_of_day).unwrap_or_default();
     format!("{time}  {}", event.message())

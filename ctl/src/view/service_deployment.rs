@@ -1,4 +1,4 @@
-//! Service deployments and service revisions, for people.
+//! Formats service deployments and service revisions as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -12,7 +12,7 @@ use crate::shift::Answers;
 use crate::table::{Cell, Keep, Table};
 use crate::time::{age, date_time, unix_ms};
 
-/// One line a service deployment.
+/// Returns a table with one row per service deployment.
 pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("ID", Keep::Always),
@@ -45,7 +45,7 @@ pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Tabl
     table
 }
 
-/// Everything about one service deployment.
+/// Returns the detail view of a service deployment.
 pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Details {
     let mut details = Details::new();
     details
@@ -74,7 +74,7 @@ pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Deta
     details
 }
 
-/// One line a service revision.
+/// Returns a table with one row per service revision.
 pub(crate) fn revisions(revisions: &[ServiceRevision], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("REVISION", Keep::Always),
@@ -97,7 +97,7 @@ pub(crate) fn revisions(revisions: &[ServiceRevision], now_unix_ms: i64) -> Tabl
     table
 }
 
-/// `pull 12 s, start 3 s, drain 30 s`.
+/// Formats the durations of a deployment's finished phases, such as `pull 12 s, start 3.4 s, drain 30 s`.
 fn phases(phases: &[DeploymentPhase]) -> String {
     let phase = |phase: &DeploymentPhase| {
         let (from, to) = (phase.started_at.as_ref()?, phase.finished_at.as_ref()?);

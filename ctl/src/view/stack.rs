@@ -1,4 +1,4 @@
-//! Stacks, for people.
+//! Formats CloudFormation stacks as tables and text.
 
 use berth_proto::cloudformation::v1 as pb;
 
@@ -6,7 +6,7 @@ use crate::details::Details;
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, date_time};
 
-/// Whether a status is that of a failure or of its rollback.
+/// Returns true if a stack or resource status indicates a failure or a rollback.
 pub(crate) fn has_failed(status: &str) -> bool {
     status.contains("FAILED") || status.contains("ROLLBACK")
 }
@@ -20,7 +20,8 @@ fn status(status: &str) -> Cell {
     Cell::toned(status, tone)
 }
 
-/// A reason can contain the output of a container, which must not control the terminal.
+/// Removes control characters other than newlines. A status reason can contain container output, which must not control
+/// the terminal.
 fn printable(text: &str) -> String {
     text.chars().filter(|it| *it == '\n' || !it.is_control()).collect()
 }
@@ -95,7 +96,7 @@ pub(crate) fn details(stack: &pb::Stack, resources: &[pb::StackResource]) -> Det
     details
 }
 
-/// One line, and a reason's further lines indented below it.
+/// Formats a stack event as one line. Any further lines of its reason are indented below it.
 pub(crate) fn event(event: &pb::StackEvent) -> String {
     let (time, reason) = (
         date_time(event.timestamp.as_ref()),

@@ -1,4 +1,4 @@
-//! Tasks, for people.
+//! Formats tasks as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Connectivity, Container, HealthStatus, NetworkBinding, Task};
@@ -9,7 +9,7 @@ use crate::names::{service_of_group, short, short_id};
 use crate::table::{Cell, Keep, Table, Tone};
 use crate::time::{age, date_time};
 
-/// One line a task.
+/// Returns a table with one row per task.
 pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("TASK", Keep::Always),
@@ -44,17 +44,19 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
     table
 }
 
-/// The container instance that it is on. ECS shows none of some tasks, and earlier controllers have nothing else.
+/// Returns the ARN of the container instance that the task was placed on. Prefers `placed_on_arn`, because ECS omits
+/// `container_instance_arn` for some tasks, but older controllers send only the latter.
 pub(crate) fn place(task: &Task) -> &str {
     task.placed_on_arn.as_deref().unwrap_or_else(|| task.container_instance_arn())
 }
 
-/// Whether its host is lost, so that nobody knows what became of it.
+/// Returns true if the task's host is lost, so that the task's real status is unknown.
 fn is_lost(task: &Task) -> bool {
     task.connectivity() == Connectivity::Disconnected && task.last_status() != "STOPPED"
 }
 
-/// The status; a stopped task says how its containers ended, and of a lost one it is the last that was heard.
+/// Formats a task's status. A stopped task also shows its first non-zero exit code, and a lost task shows its last
+/// reported status.
 fn status(task: &Task) -> Cell {
     let status = task.last_status();
     let code = task.containers.iter().filter_map(|container| container.exit_code).find(|code| *code != 0);
@@ -68,7 +70,7 @@ fn status(task: &Task) -> Cell {
 fn health(health: HealthStatus) -> Cell {
     match health {
         HealthStatus::Healthy | HealthStatus::Unhealthy => Cell::status(health.aws_name()),
-        // Without a health check there is nothing to know.
+        // A task without a health check has no health status, so leave the cell empty.
         HealthStatus::Unknown | HealthStatus::Unspecified => Cell::toned("", Tone::Quiet),
     }
 }
@@ -92,7 +94,7 @@ fn port(binding: &NetworkBinding) -> String {
     }
 }
 
-/// Everything about one task.
+/// Returns the detail view of a task.
 pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
     let stop_code = task.stop_code().aws_name();
     let mut details = Details::new();
@@ -125,7 +127,7 @@ pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
     details
 }
 
-/// When its host was lost, and what that means.
+/// Describes when the task's host was lost. Returns an empty string if the task is not lost.
 fn lost(task: &Task) -> String {
     match date_time(task.connectivity_at.as_ref()) {
         at if is_lost(task) => format!("with its host, at {at}; it may still be running there"),
@@ -137,7 +139,7 @@ fn placement(task: &Task) -> &str {
     task.placement_decision.as_ref().map(|decision| decision.summary()).unwrap_or_default()
 }
 
-/// How it waits for a place, or did.
+/// Formats the task's priority and expiry in the placement queue. Returns an empty string if it was never queued.
 fn queue(task: &Task) -> String {
     let Some(queue) = &task.queue else { return String::new() };
     let expires = match date_time(queue.expires_at.as_ref()) {
@@ -147,7 +149,7 @@ fn queue(task: &Task) -> String {
     format!("priority {}{expires}", queue.priority())
 }
 
-/// What a container wrote before it ended other than it should.
+/// Returns the last log lines of a container that exited abnormally, each prefixed with the container's name.
 fn last_log_lines(container: &Container) -> impl Iterator<Item = String> {
     container.last_log_lines.iter().map(|line| format!("{} | {line}", container.name()))
 }

@@ -1,4 +1,4 @@
-//! Task definitions, for people.
+//! Formats task definitions as tables and text.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Compatibility, ContainerDefinition, PortMapping, Tag, TaskDefinition};
@@ -9,7 +9,7 @@ use crate::names::short;
 use crate::table::{Cell, Keep, Table};
 use crate::time::date_time;
 
-/// One line a task definition.
+/// Returns a table with one row per task definition.
 pub(crate) fn table(definitions: &[TaskDefinition]) -> Table {
     let mut table = Table::new(&[
         ("TASK DEFINITION", Keep::Always),
@@ -34,7 +34,7 @@ pub(crate) fn table(definitions: &[TaskDefinition]) -> Table {
     table
 }
 
-/// One line an ARN, where nothing else is known.
+/// Returns a table with one row per task definition, for responses that contain only ARNs.
 pub(crate) fn arns(arns: &[String]) -> Table {
     let mut table = Table::new(&[("TASK DEFINITION", Keep::Always), ("ARN", Keep::Wide)]);
     for arn in arns {
@@ -43,12 +43,12 @@ pub(crate) fn arns(arns: &[String]) -> Table {
     table
 }
 
-/// `family:revision`.
+/// Formats a task definition's name as `family:revision`.
 pub(crate) fn name(definition: &TaskDefinition) -> String {
     format!("{}:{}", definition.family(), definition.revision())
 }
 
-/// Everything about one task definition.
+/// Returns the detail view of a task definition.
 pub(crate) fn details(definition: &TaskDefinition, tag_list: &[Tag]) -> Details {
     let compatibilities: Vec<&str> =
         definition.requires_compatibilities().map(Compatibility::aws_name).collect();

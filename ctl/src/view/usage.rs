@@ -1,4 +1,4 @@
-//! What containers use, for people.
+//! Formats the resource usage of containers and the progress of image pulls.
 
 use berth_proto::agent::v1::{ContainerUsage, ImagePull, UsageSample};
 use indicatif::BinaryBytes;
@@ -8,7 +8,7 @@ use crate::time::age;
 
 const UNITS_PER_CORE: u64 = 1_024;
 
-/// One line a container.
+/// Returns a table with one row per container that has usage samples.
 pub(crate) fn containers(containers: &[ContainerUsage]) -> Table {
     let mut table = Table::new(&[
         ("CONTAINER", Keep::Always),
@@ -49,7 +49,7 @@ pub(crate) fn containers(containers: &[ContainerUsage]) -> Table {
     table
 }
 
-/// One line an image that is on its way.
+/// Returns one progress line for each image that is being pulled.
 pub(crate) fn pulls(pulls: &[ImagePull], now_unix_ms: i64) -> Vec<String> {
     let line = |pull: &ImagePull| {
         let since = age(pull.started_at.as_ref(), now_unix_ms);

@@ -50,7 +50,7 @@ pub(crate) fn details(volume: &Volume) -> Details {
     details
 }
 
-/// Such as `move copying, 1.00 GiB of about 4.00 GiB`.
+/// Formats the progress of a volume operation, such as `move copying, 1.00 GiB of about 4.00 GiB`.
 pub(crate) fn operation(operation: &VolumeOperation) -> String {
     let text = format!("{} {}", operation.r#type, operation.status).to_lowercase().replace('_', " ");
     match (operation.copied_bytes, operation.total_bytes) {

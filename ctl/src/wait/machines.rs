@@ -1,4 +1,5 @@
-//! What a cluster's groups do for tasks that wait for capacity. It only adds to the output of a wait, and never fails it.
+//! Reports how a cluster's Auto Scaling groups scale for tasks that wait for capacity. This only adds to the progress
+//! output of a waiting command, and never makes the command fail.
 
 use std::time::Duration;
 
@@ -11,19 +12,20 @@ use crate::view::capacity::growth;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The groups of a cluster during one wait.
+/// Tracks the scaling progress of a cluster's Auto Scaling groups while a command waits.
 #[derive(Debug, Default)]
 pub(crate) struct Machines {
     note: String,
     read_at: Option<Instant>,
-    /// The cluster has no groups, the controller is older, or the caller may not list them.
+    /// True if the cluster has no Auto Scaling groups, the controller is too old to list them, or the caller is not
+    /// allowed to.
     is_unavailable: bool,
 }
 
 // === impl Machines ===
 
 impl Machines {
-    /// What to append to a service's progress line.
+    /// Returns a note about group scaling to append to a service's progress line. It may be empty.
     pub(crate) async fn of_service(&mut self, session: &Session, service: &Service) -> &str {
         let may_grow =
             !service.capacity_provider_strategy.is_empty() || service.launch_type() == LaunchType::Fargate;
@@ -31,7 +33,7 @@ impl Machines {
         if may_grow && lacks_tasks { self.note(session).await } else { "" }
     }
 
-    /// What to append to a task's progress line.
+    /// Returns a note about group scaling to append to a task's progress line. It may be empty.
     pub(crate) async fn of_task(&mut self, session: &Session, task: &Task) -> &str {
         let may_grow = task.capacity_provider_name.is_some() || task.launch_type() == LaunchType::Fargate;
         if may_grow && task.queue.is_some() && task.last_status() == "PROVISIONING" {

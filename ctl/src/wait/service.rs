@@ -1,5 +1,6 @@
-//! Until services are stable: one deployment, and every desired task healthy. If the awaited deployment fails, the wait
-//! ends at once, whether or not it is rolled back. Failures of earlier deployments do not count.
+//! Waits until services are stable: each has one deployment, and every desired task is healthy. If the awaited
+//! deployment fails, the wait ends at once, whether or not it is rolled back. Failures of earlier deployments do not
+//! count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,14 +20,15 @@ use crate::shift::Shifts;
 use crate::time::unix_ms;
 use crate::view::service::{lost, primary, timed_event_line};
 
-/// What the request just before the wait did is shown as well, even when the clocks of two hosts differ a little.
+/// Events from this long before the wait began are shown too, so that slight clock skew between the CLI and the
+/// controller does not hide the events caused by the preceding request.
 const CLOCKS_DIFFER_MS: i64 = 1_000;
 
 /// Without a circuit breaker the scheduler retries for ever, so a wait gives up after this many consecutive failed
 /// attempts. With the scheduler's backoff, an application has half a minute for its dependencies to come up.
 const FAILED_ATTEMPTS: i32 = 7;
 
-/// How a service stands.
+/// The result of checking whether a service has become stable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Stable,
@@ -34,30 +36,29 @@ pub(crate) enum Verdict {
     Failed(String),
 }
 
-/// Which events a wait shows.
+/// Selects which service events are printed while waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Story {
-    /// Those of the deployment that is under way, from its beginning: for a wait by itself.
+    /// All events since the deployment in progress began. Used when the command only waits and changes nothing.
     #[default]
     Deployment,
-    /// Those since the wait began: for a wait that follows a change.
+    /// The events since the wait began. Used when the wait follows a change to the service.
     SinceNow,
-    /// The same after a requested rollback, which is then not a failure.
+    /// The events since the wait began, after the user requested a rollback. That rollback does not count as a failure.
     Rollback,
 }
 
-/// One service over the time of a wait.
+/// The state tracked for one service while waiting for it to become stable.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     story: Story,
-    /// When the wait began.
     began_unix_ms: i64,
-    /// The deployment that the wait is for; by default the primary one at the first look.
+    /// The deployment to wait for. Defaults to the primary deployment at the first poll.
     wanted: Option<Deployment>,
     seen: BTreeSet<String>,
 }
 
-/// Waits until all of them are stable.
+/// Waits until all the named services are stable.
 pub(crate) async fn until_stable(
     context: &Context,
     session: &Session,
@@ -69,7 +70,7 @@ pub(crate) async fn until_stable(
     follow(context, session, names, timeout, watches).await
 }
 
-/// Waits for the deployment that a request returned. It may have been rolled back before the first look.
+/// Waits for the deployment that a request returned. It may already have been rolled back before the first poll.
 pub(crate) async fn until_deployed(
     context: &Context,
     session: &Session,
@@ -80,7 +81,7 @@ pub(crate) async fn until_deployed(
     until_all_deployed(context, session, vec![(name.to_owned(), deployment.cloned())], timeout).await
 }
 
-/// The same for several services.
+/// Waits for the given deployment of each of several services, as [`until_deployed`] does for one.
 pub(crate) async fn until_all_deployed(
     context: &Context,
     session: &Session,
@@ -174,7 +175,7 @@ fn stable(services: &[Service]) -> String {
     services.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// `web: 2/3 running, 1 pending, deploying web:4`.
+/// Formats a service's progress line, such as `web: 2/3 running, 1 pending, deploying web:4`.
 fn line(service: &Service) -> String {
     let mut line = format!(
         "{}: {}/{} running",
@@ -210,7 +211,7 @@ impl Watch {
         Self { story, began_unix_ms, ..Self::default() }
     }
 
-    /// Looks at the service once more.
+    /// Decides from the latest description of the service whether it is stable, has failed or is still deploying.
     pub(crate) fn judge(&mut self, service: &Service) -> Verdict {
         if matches!(service.status(), "DRAINING" | "INACTIVE") {
             return Verdict::Failed(format!("it is being deleted ({})", service.status()));
@@ -250,7 +251,7 @@ impl Watch {
             service.deployment_configuration.as_ref().and_then(|own| own.deployment_circuit_breaker.as_ref());
         let has_breaker = breaker.is_some_and(|breaker| breaker.enable()) && !is_complete(primary);
         let attempts = primary.failed_attempts();
-        // One of them has to fail during the wait: the cause of earlier failures may have been fixed.
+        // At least one attempt must fail during the wait, because the cause of earlier failures may have been fixed.
         if !has_breaker && attempts >= FAILED_ATTEMPTS && attempts > wanted.failed_attempts() {
             let reason = primary.last_failure_reason();
             return Verdict::Failed(format!("its tasks failed {attempts} times in a row: {reason}"));
@@ -258,8 +259,8 @@ impl Watch {
         Verdict::Waiting
     }
 
-    /// The events that were not shown yet, oldest first: those of a deployment that is under way from its beginning,
-    /// otherwise those since the wait began.
+    /// Returns the service events that have not been shown yet, oldest first. With [`Story::Deployment`] they go back
+    /// to the start of the deployment in progress, and otherwise to the start of the wait.
     pub(crate) fn news(&mut self, service: &Service) -> Vec<ServiceEvent> {
         let since_unix_ms = match primary(service) {
             Some(deployment)

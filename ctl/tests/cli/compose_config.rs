@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// A folder name that Compose has to normalize.
+/// A directory name that Compose has to normalise to get the project name.
 const FOLDER: &str = "My.Shop_1";
 
 #[expect(clippy::print_stderr, reason = "says why the test is skipped")]
@@ -24,7 +24,7 @@ fn docker_compose() -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// The model without extension keys, or the error message.
+/// Runs the command and returns the Compose model that it prints, without extension keys, or its error message.
 fn model(command: &mut Command, folder: &Path, variables: &[&str]) -> Result<Value, String> {
     let variables = variables.iter().filter_map(|word| word.split_once('='));
     let output = command

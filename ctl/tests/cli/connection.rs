@@ -1,4 +1,4 @@
-//! Which controller is asked, with which key, and what is said when none answers.
+//! Tests how the CLI chooses a controller and credentials, and which errors it prints when a call fails.
 
 use std::sync::atomic::AtomicUsize;
 

@@ -1,4 +1,4 @@
-//! What goes in as a file, and what comes out as a document.
+//! Tests the CLI's input files and its output: JSON and YAML documents, shell completions and help.
 
 use berth_proto::ecs::v1::Cluster;
 use serde_json::{Value, json};

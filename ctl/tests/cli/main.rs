@@ -1,6 +1,6 @@
-//! The command line as a whole: the binary against a small server that answers from a script.
+//! End-to-end tests of the CLI: they run the binary against a small mock server with scripted responses.
 //!
-//! The server is reached as a real one is: over TLS with the certificate of `berth init`'s authority, and it refuses
+//! Like a real controller, the server uses TLS with a certificate from the CA that `berth init` created, and rejects
 //! calls that are not signed with the administrator's key.
 #![forbid(unsafe_code)]
 
@@ -23,14 +23,14 @@ use tokio::process::Command;
 
 pub(crate) use server::Script;
 
-/// A server, and a home whose profile reaches it.
+/// A test fixture: a mock server, and a Berth home directory with a profile that points to it.
 pub(crate) struct Stage {
     pub(crate) home: TempDir,
     pub(crate) address: String,
     shutdown: Shutdown,
 }
 
-/// What a run of the command line came to.
+/// The exit code and output of one run of the CLI.
 pub(crate) struct Ran {
     pub(crate) code: i32,
     pub(crate) stdout: String,
@@ -40,7 +40,7 @@ pub(crate) struct Ran {
 // === impl Stage ===
 
 impl Stage {
-    /// Makes keys and profile as a user would, and serves the script with them.
+    /// Creates keys and a profile with `berth init`, as a user would, and starts a mock server that uses them.
     pub(crate) async fn new(script: Script) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let listen = bind(([127, 0, 0, 1], 0).into()).expect("a port");
@@ -70,7 +70,7 @@ impl Drop for Stage {
     }
 }
 
-/// The binary with a home, and nothing else of the environment that it looks at.
+/// Returns a command that runs `berth` with `home` as `BERTH_HOME`. No environment variables are inherited.
 pub(crate) fn berth(home: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_berth"));
     command

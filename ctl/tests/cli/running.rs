@@ -1,4 +1,4 @@
-//! Tasks: one-off runs with their output and exit code, lists and logs.
+//! Tests the task commands: one-off runs with their output and exit code, task lists and logs.
 
 use berth_proto::agent::v1::{LogChunk, LogSource};
 use berth_proto::ecs::v1::{Container, Task};

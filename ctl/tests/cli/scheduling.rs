@@ -1,4 +1,5 @@
-//! Where tasks go and why, queues, drains, moves, and deployments that wait or go back.
+//! Tests the scheduling commands: placement explanations, queues, drains, rebalancing, and paused or rolled-back
+//! deployments.
 
 use berth_proto::ecs::v1::{
     DeploymentLifecycleHookDetail, DeploymentLifecycleHookStatus, PlacementDecision, QueueStatus,

@@ -1,4 +1,4 @@
-//! The scripted server: each test says what it answers.
+//! The mock controller for the CLI tests. Each test scripts its responses.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -34,7 +34,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// What the server answers. Each list is used up from the front; its last entry is given again and again.
+/// The responses of the mock server. Each queue is consumed from the front, and its last entry is then repeated.
 #[derive(Default)]
 pub(crate) struct Script {
     pub(crate) clusters: Vec<Cluster>,
@@ -45,12 +45,12 @@ pub(crate) struct Script {
     pub(crate) conduit: Vec<ConduitOutput>,
     pub(crate) events: Vec<Event>,
     pub(crate) backup: Vec<u8>,
-    /// Refused with this before anything else happens: code, exception, message.
+    /// If set, every call is rejected with this gRPC code, exception name and message.
     pub(crate) refusal: Option<(Code, &'static str, &'static str)>,
     pub(crate) scheduling: scheduler::Answers,
-    /// The calls that came, with what they asked for, for the test to look at.
+    /// The calls received so far, with their main arguments, for the test to inspect.
     pub(crate) calls: Arc<Mutex<Vec<String>>>,
-    /// So many calls are answered with "unavailable" first.
+    /// The number of initial calls that fail with `UNAVAILABLE`.
     pub(crate) unavailable: AtomicUsize,
 }
 
@@ -59,12 +59,12 @@ struct Server(Arc<Mutex<Script>>);
 
 type Stream<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>;
 
-/// An error as controllers send it.
+/// Builds an error status in the format that controllers send.
 pub(crate) fn refused(code: Code, exception: &str, message: &str) -> Status {
     Status::with_error_details(code, message, ErrorDetails::with_error_info(exception, "berth.ecs", []))
 }
 
-/// The routes of the server, behind the check of the administrator's signature.
+/// Returns the mock server's routes. Every call must be signed with the administrator's key.
 pub(crate) fn routes(script: Script, identity: ClusterIdentity) -> Routes {
     let key = identity.admin_key;
     let check = move |request: Request<()>| -> Result<Request<()>, Status> {
@@ -96,7 +96,7 @@ fn next<T: Clone + Default>(answers: &mut VecDeque<T>) -> T {
 // === impl Server ===
 
 impl Server {
-    /// Notes the call, and refuses it when the script says so.
+    /// Records a call, and returns an error if the script is set to fail it. Otherwise returns the locked script.
     async fn called(&self, call: String) -> Result<tokio::sync::MutexGuard<'_, Script>, Status> {
         let script = self.0.lock().await;
         script.calls.lock().await.push(call);
@@ -112,7 +112,7 @@ impl Server {
     }
 }
 
-/// Operations that no test needs.
+/// Defines stubs that return `UNIMPLEMENTED`, for operations that no test calls.
 macro_rules! unused {
     ($($method:ident($request:ty) -> $response:ty;)*) => { $(
         async fn $method(&self, _request: Request<$request>) -> Result<Response<$response>, Status> {
@@ -121,7 +121,7 @@ macro_rules! unused {
     )* };
 }
 
-// Uses the macro above.
+// Declared after `unused!`, because the module uses that macro.
 pub(crate) mod scheduler;
 
 impl Clusters for Server {
@@ -158,7 +158,7 @@ impl Clusters for Server {
         &self,
         request: Request<ListClustersRequest>,
     ) -> Result<Response<ListClustersResponse>, Status> {
-        // One a page, so that every list is a test of paging.
+        // Return one cluster per page, so that every listing exercises pagination.
         let script = self.called("ListClusters".to_owned()).await?;
         let page: usize = request.into_inner().next_token().parse().unwrap_or_default();
         let cluster_arns =

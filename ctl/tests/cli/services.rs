@@ -1,4 +1,4 @@
-//! Waiting for services: what is shown, and how it ends.
+//! Tests waiting for services (progress output and exit codes) and the output of `berth events`.
 
 use std::collections::VecDeque;
 

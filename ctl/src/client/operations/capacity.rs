@@ -37,7 +37,7 @@ described! { "berth.asg.v1", asg:
     StartInstanceRefreshResponse, CancelInstanceRefreshRequest, CancelInstanceRefreshResponse,
 }
 
-// Creating is safe because this client always sends a client token.
+// Creating a launch template is safe to retry because this client always sends a client token.
 operations! { ec2, LaunchTemplatesClient:
     CreateLaunchTemplateRequest => CreateLaunchTemplateResponse by create_launch_template, safe;
     CreateLaunchTemplateVersionRequest => CreateLaunchTemplateVersionResponse by create_launch_template_version, safe;

@@ -6,7 +6,7 @@ use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
 use crate::json::Described;
 
-// A push that sends a request twice gets an exception that `image` recognises.
+// The push operations are safe to retry: a duplicate request gets an exception that the `image` module recognises.
 operations! { ecr, RegistriesClient:
     CreateRepositoryRequest => CreateRepositoryResponse by create_repository, safe;
     DescribeRepositoriesRequest => DescribeRepositoriesResponse by describe_repositories, safe;

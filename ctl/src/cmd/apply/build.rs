@@ -8,7 +8,7 @@ use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::image::{self, Architecture, Mode};
 
-/// Finds missing files before the first build starts.
+/// Checks for missing files in every image build, before the first build starts.
 pub(super) fn check(manifest: &Manifest) -> Result<(), Failure> {
     manifest
         .builds
@@ -16,7 +16,7 @@ pub(super) fn check(manifest: &Manifest) -> Result<(), Failure> {
         .try_for_each(|one| one.build.check().map_err(|problem| about(one, Failure::usage(problem))))
 }
 
-/// Returns a step for each image. Nothing is deployed unless every build succeeds.
+/// Builds the project's images, and returns a plan step for each. Nothing is deployed unless every build succeeds.
 pub(super) async fn run(
     context: &Context,
     session: &Session,
@@ -46,7 +46,8 @@ fn set_image(
 ) {
     for container in &mut definition.container_definitions {
         container.image = Some(uri.to_owned());
-        // `pull_policy: never` asks for the built image, which hosts have to pull.
+        // Drop the pull policy: `pull_policy: never` means "use the built image", but hosts must pull that image from
+        // the registry.
         if let Some(options) = &mut container.docker_options {
             options.pull_policy = None;
         }

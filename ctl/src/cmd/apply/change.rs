@@ -1,4 +1,4 @@
-//! Compares a file with what is running. It changes nothing.
+//! Plans `berth apply`: compares a file with the deployed resources, without changing anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::json::to_value;
 
-/// What happens to a resource.
+/// The kind of change that `berth apply` makes to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     New,
@@ -37,7 +37,7 @@ pub(super) enum Resource {
     Stack,
 }
 
-/// One resource and what happens to it.
+/// One step of a plan: a resource and the change to make to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) kind: Kind,
@@ -45,15 +45,15 @@ pub(super) struct Step {
     pub(super) name: String,
 }
 
-/// The result of the comparison.
+/// The changes that are needed to make the cluster match the file.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
-    /// The registered revisions that match the file, by family.
+    /// The registered task definition revisions that match the file, keyed by family.
     pub(super) definitions: BTreeMap<String, ecs::TaskDefinition>,
-    /// Services that get new tasks because a dependency does.
+    /// The services that are redeployed because a dependency is.
     pub(super) restarted: BTreeSet<String>,
-    /// Services that get another task definition.
+    /// The services whose task definition changes.
     redefined: BTreeSet<String>,
 }
 
@@ -106,7 +106,8 @@ impl Plan {
         self.kind(resource, name).is_some_and(|kind| kind != Kind::Same)
     }
 
-    /// The revision that a service is to run, once the file's task definitions are registered.
+    /// Returns the task definition revision that a service should run. Call this after the file's task definitions are
+    /// registered.
     pub(super) async fn definition(
         &self,
         session: &Session,
@@ -123,7 +124,8 @@ impl Plan {
         self.steps.push(Step { kind, resource, name: name.to_owned() });
     }
 
-    /// Prefers the running revision, so that a revision that was never deployed causes no restart.
+    /// Compares a task definition with the registered revisions. Prefers the running revision, so that a revision that
+    /// was never deployed causes no restart.
     async fn compare_definition(
         &mut self,
         session: &Session,

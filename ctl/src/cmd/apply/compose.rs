@@ -1,6 +1,7 @@
 //! Maps a loaded Compose project to task definitions, services, security groups and published ports.
 //!
-//! Every key is obeyed, reported as having no effect, or rejected. All errors are collected. Source: Compose specification.
+//! Every key is applied, reported as having no effect, or rejected. All errors are collected. Source: Compose
+//! specification.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -24,7 +25,7 @@ use load::Project;
 pub(super) use volumes::bare_volumes;
 
 const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
-/// The keys of a service that are not in [`container::KEYS`].
+/// The keys of a Compose service that are not container settings. [`container::KEYS`] lists those.
 const SERVICE_KEYS: &[&str] = &[
     "build",
     "container_name",
@@ -42,17 +43,17 @@ const SERVICE_KEYS: &[&str] = &[
     "volumes_from",
 ];
 
-/// The cluster that a project is mapped for.
+/// The ECS cluster that a Compose project is mapped for, and the options that affect the mapping.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// What the names of the project's services begin with.
+    /// The prefix of the project's ECS service names.
     pub(super) prefix: String,
     pub(super) cluster: String,
-    /// Keys of volumes that an earlier release created without the project name.
+    /// The keys of the volumes that an earlier release created without the project name as a prefix.
     pub(super) bare_volumes: BTreeSet<String>,
-    /// Whether its hosts support the network mode awsvpc.
+    /// Whether the cluster's hosts support the `awsvpc` network mode.
     pub(super) has_task_network: bool,
-    /// False with `--no-build`.
+    /// Whether images may be built. `false` with `--no-build`.
     pub(super) may_build: bool,
 }
 
@@ -70,7 +71,7 @@ pub(super) fn service_name(prefix: &str, key: &str) -> String {
     format!("{prefix}-{}", key.replace('.', "-"))
 }
 
-/// The entries of a mapping; none for any other value.
+/// Iterates over the entries of a mapping. Yields nothing for any other value.
 pub(super) fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
@@ -143,7 +144,7 @@ fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A scalar as text; empty when absent.
+/// Returns a scalar as text, or an empty string if the value is absent.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -155,7 +156,7 @@ fn text(value: &Value) -> String {
 // === impl Target ===
 
 impl Target {
-    /// An empty default cluster.
+    /// Creates a target that represents an empty default cluster.
     pub(super) fn new(project: &str) -> Self {
         Self {
             prefix: plain_name(project),
@@ -192,7 +193,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Reports the keys of a mapping that have no effect, and rejects those in neither list.
+    /// Checks the keys of a mapping: adds a note for keys in `no_effect`, and rejects keys that are in neither `obeyed`
+    /// nor `no_effect`.
     fn keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
         for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
         {

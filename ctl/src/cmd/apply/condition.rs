@@ -17,14 +17,14 @@ use crate::view::service::primary;
 use crate::wait::POLL;
 use crate::wait::machines::Machines;
 
-/// A service that may be a job or a server is taken for a server when it has run this long.
+/// A service that could be either a job or a server is assumed to be a server once it has run this long.
 const SETTLED_MS: i64 = 20_000;
 /// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
 const HEALTHY_MS: i64 = 5_000;
-/// Failures per desired task after which a wait gives up, unless the restart policy has a limit.
+/// The number of failures per desired task after which a wait gives up, unless the restart policy has its own limit.
 const ATTEMPTS: usize = 5;
 
-/// All waits of one apply, which share a deadline.
+/// Performs all waits of one `berth apply` run, under a shared deadline.
 pub(super) struct Waiter<'a> {
     context: &'a Context,
     session: Session,
@@ -109,7 +109,7 @@ impl<'a> Waiter<'a> {
     }
 }
 
-/// A deployment and its tasks at one moment.
+/// A snapshot of a deployment and its tasks.
 struct Status<'a> {
     deployment: &'a ecs::Deployment,
     tasks: &'a [ecs::Task],
@@ -120,7 +120,8 @@ struct Status<'a> {
 // === impl Status ===
 
 impl Status<'_> {
-    /// How the condition was met, nothing if it is not yet, or why it will not be.
+    /// Evaluates a condition. Returns how it was met, `None` if it is not met yet, or an error with the reason if it
+    /// never will be.
     fn judge(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
         let deployment = self.deployment;
         if deployment.rollout_state() == ecs::DeploymentRolloutState::Failed {

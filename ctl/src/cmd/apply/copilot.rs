@@ -1,6 +1,7 @@
 //! Deploys a Copilot workspace as Copilot does: a stack for the environment, then one for each service or job.
 //!
-//! It can stop after any request. The next run waits for the stacks that are in progress, and deploys what still differs.
+//! A run can safely be interrupted after any request. The next run waits for the stacks that are in progress, and
+//! deploys the remaining differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,17 +25,17 @@ use template::{APPLICATION_TAG, BAND, ENVIRONMENT_TAG, Job, SERVICE_TAG, Side, T
 use workspace::Loaded;
 pub(super) use workspace::Workspace;
 
-/// An output of an environment's stack that was deployed from a manifest.
+/// The name of the stack output that marks an environment as deployed from a manifest.
 const FROM_MANIFEST: &str = "FromManifest";
-/// The expression of a disabled schedule.
+/// The placeholder expression of a disabled schedule.
 const UNUSED_EXPRESSION: &str = "rate(1 day)";
 
 type Known = BTreeMap<String, Stack>;
 
-/// A deployment to one environment.
+/// One run that deploys a Copilot workspace to an environment.
 struct Run<'a> {
     context: &'a Context,
-    /// In the environment's cluster.
+    /// The API session, with the environment's cluster selected.
     session: Session,
     stacks: Stacks<'a>,
     known: Known,
@@ -115,7 +116,8 @@ fn tags(loaded: &Loaded) -> Vec<(&'static str, String)> {
     vec![(APPLICATION_TAG, loaded.application.clone()), (ENVIRONMENT_TAG, loaded.environment_name.clone())]
 }
 
-/// The environment's stack. It keeps the load balancers that it has, because workloads of other workspaces may use them.
+/// Returns the desired stack of the environment. Existing load balancers are retained, because workloads of other
+/// workspaces may use them.
 fn environment(loaded: &Loaded, known: &Known) -> Result<Wanted, Failure> {
     let (variables, read) = (&BTreeMap::new(), &|_: &str| Ok(String::new()));
     let target =
@@ -199,7 +201,7 @@ async fn build(
 // === impl Run ===
 
 impl Run<'_> {
-    /// Workloads are deployed side by side, and one that fails does not hold up the others.
+    /// Deploys the stacks. Workloads are deployed concurrently, and a failed workload does not block the others.
     async fn deploy(
         &self,
         shared: &Wanted,
@@ -231,7 +233,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The id of the stack, unless it needs no change.
+    /// Starts creating or updating a stack. Returns its id, or `None` if it needs no change.
     async fn start(
         &self,
         stack: &Wanted,
@@ -251,7 +253,7 @@ impl Run<'_> {
         }
     }
 
-    /// The priorities of the rules on the environment's listeners.
+    /// Returns the rule priorities that are in use on the environment's listeners.
     async fn priorities(&self, environment: &Stack) -> Result<BTreeSet<u32>, Failure> {
         let mut taken = BTreeSet::new();
         for listener in
@@ -265,7 +267,8 @@ impl Run<'_> {
         Ok(taken)
     }
 
-    /// A rule keeps its priority while that is in the right band, and a service with auto scaling keeps its count.
+    /// Chooses a workload's stack parameters. A listener rule keeps its priority while that is in the right band, and a
+    /// service with auto scaling keeps its desired count.
     async fn parameters(
         &self,
         workload: &Workload,
@@ -296,7 +299,7 @@ impl Run<'_> {
         Ok(parameters)
     }
 
-    /// Does what is left once a workload's stack is deployed.
+    /// Finishes a workload after its stack is deployed, with the steps that are not part of the stack.
     async fn complete(&self, workload: &Workload, stack: &Stack) -> Result<(), Failure> {
         for address in ["Url", "NetworkLoadBalancerDNS"].iter().filter_map(|key| output(stack, key)) {
             self.context.output.note(&format!("{} is published at {address}", workload.name));
@@ -342,7 +345,7 @@ impl Run<'_> {
         })
     }
 
-    /// Deletes the schedule of a stack that is a job's.
+    /// Deletes the job's schedule, if the stack belongs to a Copilot job.
     async fn delete_job(&self, stack: &Stack) -> Result<(), Failure> {
         if output(stack, "SecurityGroups").is_some() {
             deployed::find(&self.session, jobs::DeleteJobRequest { name: stack.stack_name().to_owned() })

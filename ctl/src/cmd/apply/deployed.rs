@@ -1,4 +1,4 @@
-//! Reads what earlier runs of `berth apply` deployed, and names the tags that they left.
+//! Reads the resources that earlier runs of `berth apply` deployed, and defines the tags that mark them.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use crate::client::Operation;
 use crate::context::Session;
 use crate::failure::Failure;
 
-/// The project or manifest that owns a resource.
+/// The tag that names the project or manifest which owns a resource.
 pub(super) const OWNER: &str = "berth:manifest";
-/// A checksum of what the file specified.
+/// The tag that holds a checksum of the resource's settings in the applied file.
 pub(super) const CHECKSUM: &str = "berth:checksum";
-/// The optional settings that the file specified, so that removing one resets it.
+/// The tag that lists the optional settings in the applied file, so that a setting which is later removed can be reset.
 pub(super) const SETTINGS: &str = "berth:settings";
-/// The name that Compose gives the project.
+/// The tag that holds the Compose project name.
 pub(super) const PROJECT: &str = "berth:compose-project";
 
-/// Source: ECS agent, `task-eni`.
+/// The attribute of container instances that support `awsvpc` networking. Source: ECS agent, `task-eni`.
 const TASK_NETWORK: &str = "ecs.capability.task-eni";
 
 pub(super) fn tag<'a>(tags: &'a [ecs::Tag], key: &str) -> Option<&'a str> {
@@ -31,7 +31,7 @@ pub(super) fn new_tag(key: &str, value: &str) -> ecs::Tag {
     ecs::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) }
 }
 
-/// The response to a request for a resource that may not exist.
+/// Sends a request for a resource that may not exist. Returns `None` if it does not.
 pub(super) async fn find<R: Operation>(
     session: &Session,
     request: R,
@@ -46,19 +46,19 @@ pub(super) async fn find<R: Operation>(
     }
 }
 
-/// The active services of the cluster.
+/// Returns the active services of the cluster.
 pub(super) async fn services(session: &Session) -> Result<Vec<ecs::Service>, Failure> {
     let mut all = api::services(session, &api::service_arns(session).await?).await?.services;
     all.retain(|service| service.status() == "ACTIVE");
     Ok(all)
 }
 
-/// A service in any status.
+/// Returns the named service in any status, if it exists.
 pub(super) async fn service(session: &Session, name: &str) -> Result<Option<ecs::Service>, Failure> {
     Ok(api::services(session, &[name.to_owned()]).await?.services.pop())
 }
 
-/// A task definition and its tags.
+/// Fetches a task definition and its tags.
 pub(super) async fn definition(
     session: &Session,
     reference: &str,
@@ -71,7 +71,7 @@ pub(super) async fn definition(
     Ok((response.task_definition.unwrap_or_default(), response.tags))
 }
 
-/// The newest active revision of a family.
+/// Fetches the newest active revision of a task definition family.
 pub(super) async fn newest(
     session: &Session,
     family: &str,
@@ -87,7 +87,8 @@ pub(super) async fn newest(
     definition(session, family).await.map(Some)
 }
 
-/// What the mapping of a Compose project needs to know about the cluster. `former_name` is what earlier releases called the project.
+/// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
+/// earlier releases.
 pub(super) async fn target(
     session: &Session,
     project: &Project,

@@ -1,4 +1,5 @@
-//! Executes a plan. It can stop after any request: the next plan finds what is left.
+//! Executes the plan of `berth apply`. It can safely be interrupted after any request, because the next plan finds the
+//! remaining changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +70,8 @@ pub(super) async fn run(
                 // The long grace period of Compose services would hide a failing health check from the wait below.
                 run.waiter.until(name, Condition::Healthy).await?;
             }
-            // It may have been rolled back while another service was awaited.
+            // Wait for the deployment that this run started, which may have been rolled back while waiting for another
+            // service.
             servers.push((name.to_owned(), deployments.remove(name).flatten()));
         }
     }
@@ -89,17 +91,20 @@ impl Run<'_> {
             .filter(|one| self.plan.changes(Resource::Service, one.request.service_name()))
     }
 
-    /// Creates what services refer to. Nothing is changed before the task definitions are known to be valid.
+    /// Creates the resources that services refer to. Nothing is changed before the task definitions are known to be
+    /// valid.
     async fn prepare(&mut self) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
         if manifest.project.is_some() {
-            // Controllers without this call would also ignore network aliases, restart policies and host addresses.
+            // Probe the controllers' version: those without `DescribeVolumes` would also ignore network aliases,
+            // restart policies and host addresses.
             session
                 .client
                 .call(DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() })
                 .await?;
         }
-        // Registering a definition needs permission to read its secrets, which may depend on their tags.
+        // Create new secrets first: registering a task definition needs permission to read its secrets, which may
+        // depend on their tags.
         self.put_secrets(Kind::New).await?;
         for definition in &manifest.definitions {
             let family = definition.family();

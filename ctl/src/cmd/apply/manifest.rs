@@ -1,4 +1,4 @@
-//! What a file asks for, and files that say it as AWS does.
+//! The desired state that `berth apply` deploys, and the parser for manifest files that consist of AWS API requests.
 
 use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
@@ -8,26 +8,26 @@ use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
 
-/// All that a file asks for.
+/// The desired state that a manifest or Compose project describes.
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
-    /// By which what it made is known again.
+    /// The manifest's name. Its resources are tagged with it, so that later runs recognise them.
     pub(super) name: String,
-    /// In which its services find each other; none where the file says nothing of that.
+    /// The namespace in which the services discover each other, or `None` if the file specifies none.
     pub(super) namespace: Option<String>,
     pub(super) definitions: Vec<RegisterTaskDefinitionRequest>,
-    /// In the order in which they are made.
+    /// The services, in the order in which they are deployed.
     pub(super) services: Vec<Wanted>,
-    /// Names and values.
+    /// The names and values of the secrets to store in Secrets Manager.
     pub(super) secrets: Vec<(String, String)>,
     pub(super) networks: Vec<Network>,
-    /// Images to build. The definitions that use them have no image yet.
+    /// The images to build. The task definitions that use them have no image yet.
     pub(super) builds: Vec<Buildable>,
-    /// The name that Compose gives the project; none for a manifest.
+    /// The Compose project name, or `None` for a manifest of AWS requests.
     pub(super) project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.
     pub(super) inactive: Vec<String>,
-    /// What people should know.
+    /// Notes to show to the user.
     pub(super) notes: Vec<String>,
 }
 
@@ -36,21 +36,21 @@ pub(super) struct Manifest {
 pub(super) struct Buildable {
     /// The service that has the `build` key.
     pub(super) service: String,
-    /// The task definitions that run the image.
+    /// The families of the task definitions that run the image.
     pub(super) families: Vec<String>,
     /// Whether the service also names an `image`, which `--no-build` would deploy.
     pub(super) has_image: bool,
     pub(super) build: Build,
 }
 
-/// A service, and what belongs to it.
+/// The desired state of a service, with its published ports, auto scaling and dependencies.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     pub(super) request: CreateServiceRequest,
     pub(super) exposed: Vec<Exposed>,
     pub(super) scaling: Option<Scaling>,
     pub(super) depends_on: Vec<Dependency>,
-    /// It is expected to exit, and is not run again once it has completed.
+    /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
 }
 
@@ -60,27 +60,27 @@ pub(super) struct Dependency {
     pub(super) service: String,
     pub(super) condition: Condition,
     pub(super) is_required: bool,
-    /// A new task definition of the dependency also redeploys the dependent service.
+    /// Whether a new task definition of the dependency also redeploys the dependent service.
     pub(super) restarts: bool,
 }
 
-/// What a service is waited for.
+/// A condition of a service that `berth apply` can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     Started,
     Healthy,
     Completed,
-    /// It has completed, or has run for so long that it is probably a server.
+    /// The service has completed, or has run for so long that it is probably a server.
     Settled,
 }
 
 /// A Compose network.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Network {
-    /// The name of its security group.
+    /// The name of the network's security group.
     pub(super) group: String,
     pub(super) is_internal: bool,
-    /// Another project defines it.
+    /// Whether another project defines the network.
     pub(super) is_external: bool,
 }
 
@@ -93,28 +93,28 @@ pub(super) enum Transport {
     Both,
 }
 
-/// A port that a load balancer has for a service.
+/// A port of a service that a load balancer publishes.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Exposed {
-    /// Of the container.
+    /// The container port.
     pub(super) port: u16,
-    /// Of the load balancer.
+    /// The port on which the load balancer listens.
     pub(super) at: u16,
-    /// The path of the health check. Empty: `/`, unless the target group has been given another.
+    /// The path of the health check. If empty, the target group keeps its existing path, or uses `/`.
     #[serde(default = "root")]
     pub(super) health_path: String,
-    /// Connections are passed on as they are, and not request by request.
+    /// Whether to forward raw connections, rather than individual HTTP requests.
     #[serde(default)]
     pub(super) is_plain: bool,
     #[serde(skip)]
     pub(super) transport: Transport,
-    /// Empty: every address of the hosts.
+    /// The host addresses to listen on. Empty means all addresses.
     #[serde(skip)]
     pub(super) host_addresses: Vec<String>,
 }
 
-/// Between which counts a service follows its load.
+/// A service's auto scaling settings: the range of its task count, and the target values to track.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Scaling {
@@ -125,7 +125,7 @@ pub(super) struct Scaling {
     pub(super) requests: Option<f64>,
 }
 
-/// A secret of Secrets Manager.
+/// A secret to store in Secrets Manager.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Secret {
@@ -137,12 +137,13 @@ fn root() -> String {
     "/".to_owned()
 }
 
-/// 32 hexadecimal digits that identify a text.
+/// Returns a checksum of `text`, as 32 hexadecimal digits.
 pub(super) fn checksum(text: &str) -> String {
     berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
 }
 
-/// As names of services, clusters and namespaces may be.
+/// Converts `text` to a valid service, cluster or namespace name: lowercase letters, digits and hyphens. Falls back to
+/// `app` if nothing remains.
 pub(super) fn plain_name(text: &str) -> String {
     let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '-' };
     let name: String = text.chars().map(plain).collect();
@@ -150,7 +151,7 @@ pub(super) fn plain_name(text: &str) -> String {
     if name.is_empty() { "app".to_owned() } else { name.to_owned() }
 }
 
-/// Reads a file with lists of what AWS's requests have, or a single such request.
+/// Parses a manifest: either lists of AWS API requests, or a single task definition or service request.
 pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failure> {
     let wrong = |text: String| Failure::usage(format!("{path}: {text}"));
     let mut manifest = Manifest { name: name.to_owned(), ..Manifest::default() };
@@ -198,7 +199,7 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
     Ok(manifest)
 }
 
-/// A request, with `expose` and `scaling` beside its own members.
+/// Parses a service in a manifest: a `CreateService` request with the extra fields `expose` and `scaling`.
 fn service(document: &Value, path: &str) -> Result<Wanted, Failure> {
     let mut request = document.clone();
     let mut own = |member: &str| request.as_object_mut().and_then(|members| members.remove(member));

@@ -1,4 +1,5 @@
-//! The security group of a Compose network: its tasks reach each other, and the outside unless it is internal. Rules added by hand stay.
+//! Manages the security group of a Compose network. Its tasks can reach each other, and the outside unless the network
+//! is internal. Manually added rules are preserved.
 
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1::SecurityGroupRule as Rule;

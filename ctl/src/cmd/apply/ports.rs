@@ -22,17 +22,19 @@ use group::Group;
 
 /// The tag that names the cluster and service of a load balancer.
 const SERVICE: &str = "berth:service";
-/// TCP and UDP ports after this many share load balancers, of which a region has few.
+/// The number of a service's ports that get their own load balancer. Further TCP and UDP ports share load balancers,
+/// because a region allows only a few.
 const SEPARATE: usize = 5;
-/// Source: ELB quotas, "Listeners per Network Load Balancer".
+/// The maximum number of listeners on a shared load balancer. Source: ELB quotas, "Listeners per Network Load
+/// Balancer".
 const LISTENERS: usize = 50;
-/// Source: ELB API, `DescribeTags`.
+/// The maximum number of resources in one `DescribeTags` call. Source: ELB API, `DescribeTags`.
 const TAGS_AT_ONCE: usize = 20;
 
-/// The wanted ports of a service and its existing load balancers.
+/// The desired published ports of a service, and its existing load balancers.
 pub(super) struct Ports<'a> {
     service: &'a str,
-    /// Each port with the name of its load balancer.
+    /// The desired ports, each with the name of its load balancer.
     wanted: Vec<(String, &'a Exposed)>,
     attached: &'a [ecs::LoadBalancer],
     balancers: Vec<Balancer>,
@@ -88,7 +90,7 @@ impl<'a> Ports<'a> {
         Ok(ports)
     }
 
-    /// The service's `loadBalancers` for its ports, if no load balancer has to change.
+    /// Returns the service's `loadBalancers` entries for its ports, or `None` if a load balancer has to change.
     pub(super) fn attachments(&self, definition: &ecs::TaskDefinition) -> Option<Vec<ecs::LoadBalancer>> {
         if !self.balancers.iter().all(|balancer| self.keeps(balancer)) {
             return None;
@@ -101,7 +103,7 @@ impl<'a> Ports<'a> {
         self.wanted.iter().map(attachment).collect()
     }
 
-    /// Deletes the load balancers that are no longer wanted and hold one of these ports.
+    /// Deletes the obsolete load balancers that listen on one of the selected ports.
     pub(super) async fn release(
         &self,
         session: &Session,
@@ -115,7 +117,8 @@ impl<'a> Ports<'a> {
         Ok(())
     }
 
-    /// Makes the load balancers match, and returns the service's `loadBalancers` for them.
+    /// Creates or updates the load balancers for the desired ports, and returns the service's `loadBalancers` entries
+    /// for them.
     pub(super) async fn publish(
         &self,
         context: &Context,
@@ -124,7 +127,8 @@ impl<'a> Ports<'a> {
     ) -> Result<Vec<ecs::LoadBalancer>, Failure> {
         let groups = self.wanted.iter().map(|(_, port)| Group::new(self.service, port, definition));
         let groups = groups.collect::<Result<Vec<_>, _>>()?;
-        // Other old ports stay open until the new ones are, in case one of those is taken.
+        // Release only the ports that are reused. Other old ports stay open until the new ports are open, in case a new
+        // port is already taken.
         let is_reused = |at: i32| self.wanted.iter().any(|(_, port)| i32::from(port.at) == at);
         self.release(session, is_reused).await?;
         let mut attachments = Vec::new();
@@ -165,7 +169,7 @@ impl<'a> Ports<'a> {
         self.balancers.iter().find(|one| one.message.load_balancer_name() == name && self.keeps(one))
     }
 
-    /// The target group through which a port is already served.
+    /// Returns the existing target group that already serves a port, if any.
     fn served(&self, name: &str, wanted: &Group<'_>) -> Option<&elb::TargetGroup> {
         let balancer = self.balancer(name)?;
         balancer.listeners.iter().find(|one| one.port() == i32::from(wanted.port.at))?;
@@ -175,7 +179,7 @@ impl<'a> Ports<'a> {
         balancer.groups.iter().filter(|group| wanted.is_named(group) && wanted.suits(group)).find(is_attached)
     }
 
-    /// Forwards a port to a target group. Returns where clients connect.
+    /// Makes a listener forward a port to a target group. Returns the address that clients connect to.
     async fn listen(
         &self,
         session: &Session,
@@ -245,7 +249,7 @@ impl<'a> Ports<'a> {
                 .collect();
             group::replace(session, &known.listeners, &old, group).await?;
         }
-        // The load balancer may have received an address with its first listener.
+        // Describe the load balancer again: it may have received an address with its first listener.
         let request =
             elb::DescribeLoadBalancersRequest { names: vec![name.to_owned()], ..Default::default() };
         let balancer = client.call(request).await?.load_balancers.pop().unwrap_or_default();
@@ -273,18 +277,19 @@ async fn with_owners(session: &Session) -> Result<Vec<(elb::LoadBalancer, Option
         .collect())
 }
 
-/// The name of the target group of a port, and of its load balancer if it has its own.
+/// Returns the name of a port's target group, which is also the name of its load balancer unless that is shared.
 fn port_name(service: &str, at: i32) -> String {
     elb_name(&format!("{service}-{at}"))
 }
 
-/// ELB reserves names that begin with `internal-`.
+/// Converts `text` to a valid ELB name, avoiding the prefix `internal-`, which ELB reserves.
 fn elb_name(text: &str) -> String {
     let name = own_name(text);
     if name.starts_with("internal-") { own_name(&format!("lb_{text}")) } else { name }
 }
 
-/// Gives each port its load balancer. A shared one is named after its ports, so it never has a listener too many.
+/// Assigns each port to a load balancer. A shared load balancer is named after its set of ports, so it never has a
+/// leftover listener.
 fn assign<'a>(service: &str, exposed: &'a [Exposed]) -> Vec<(String, &'a Exposed)> {
     let (mut assigned, mut shared) = (Vec::new(), BTreeMap::<_, Vec<&Exposed>>::new());
     for (index, port) in exposed.iter().enumerate() {

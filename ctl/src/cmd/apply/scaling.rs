@@ -1,4 +1,4 @@
-//! The auto scaling that a service has, compared with the `scaling` of its manifest.
+//! Compares a service's current auto scaling with the `scaling` in its manifest.
 
 use berth_proto::autoscaling::v1 as pb;
 
@@ -38,7 +38,8 @@ impl Scaled {
         self.target.is_some()
     }
 
-    /// A file without `scaling` matches any: it may have been set up by hand.
+    /// Returns whether the current auto scaling matches `wanted`. A file without `scaling` always matches, because auto
+    /// scaling may have been set up manually.
     pub(super) fn matches(&self, wanted: Option<Scaling>) -> bool {
         let Some(wanted) = wanted else { return true };
         let bounds = self.target.as_ref().map(|target| (target.min_capacity(), target.max_capacity()));
@@ -46,7 +47,8 @@ impl Scaled {
             && policies(wanted).iter().all(|(name, value)| self.value(name) == *value)
     }
 
-    /// Removes the policies that the file does not have, or the whole target if it has no `scaling`.
+    /// Removes the scaling policies that are not in the file, or the whole scalable target if the file has no
+    /// `scaling`.
     pub(super) async fn reduce_to(
         &mut self,
         session: &Session,

@@ -11,7 +11,8 @@ use crate::failure::Failure;
 use crate::owner;
 
 pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
-    // A missing secret has no tags, so a key that is limited to a cluster may not ask for its value.
+    // Check that the secret exists first. A missing secret has no tags, so an access key that is limited to one cluster
+    // would be denied its value.
     if deployed::find(session, DescribeSecretRequest { secret_id: Some(name.to_owned()) }).await?.is_none() {
         return Ok(Kind::New);
     }

@@ -1,6 +1,7 @@
-//! Whether a running service matches its file, and the update that makes it match. Pure.
+//! Pure functions that compare a running service with its file, and compute the update that makes it match.
 //!
-//! An optional setting that the file never had is left alone. One that was removed from the file returns to its default.
+//! An optional setting that the file never had is left alone. A setting that was removed from the file returns to its
+//! default.
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::{Value, json};
@@ -11,15 +12,16 @@ use crate::failure::Failure;
 use crate::json::{from_value, to_value};
 use crate::view::service::primary;
 
-/// Lists for which absent means empty.
+/// The list fields of a service for which an absent value means an empty list.
 const LISTS: [&str; 4] = ["loadBalancers", "serviceRegistries", "placementConstraints", "placementStrategy"];
-/// What `UpdateService` does not accept.
+/// The fields of `CreateService` that `UpdateService` does not accept.
 const CREATE_ONLY: [&str; 6] =
     ["tags", "clientToken", "launchType", "schedulingStrategy", "role", "deploymentController"];
-/// What `DescribeServices` returns in another form.
+/// The fields that are not compared directly, because `DescribeServices` returns them in a different form.
 const NOT_COMPARED: [&str; 4] = ["volumeConfigurations", "taskDefinition", "desiredCount", "platformVersion"];
 
-/// Optional settings: the name in the tag, the place in a request, and the default.
+/// Returns the optional service settings, each with its name in the settings tag, its JSON pointer in a request, and
+/// its default.
 fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
     let (minimum, maximum) = if is_daemon { (0, 100) } else { (100, 200) };
     [
@@ -44,7 +46,7 @@ fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
     ]
 }
 
-/// The tags that record what was applied.
+/// Returns the tags that record on a service which settings were applied.
 pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
     let given = given(&wanted.request);
     let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
@@ -59,7 +61,7 @@ pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
     tags
 }
 
-/// Whether the file had this setting when it was last applied.
+/// Returns whether the file had `setting` when it was last applied to the service.
 pub(super) fn had(known: &ecs::Service, setting: &str) -> bool {
     tag(&known.tags, SETTINGS).is_some_and(|all| all.split(' ').any(|one| one == setting))
 }
@@ -89,7 +91,8 @@ pub(super) fn check_updatable(
     Ok(())
 }
 
-/// Whether a service that runs the right task definition needs no update. `attached` are the target groups of its published ports.
+/// Returns whether a service that already runs the right task definition needs no update. `attached` are the target
+/// groups of its published ports.
 pub(super) fn matches(
     wanted: &Wanted,
     attached: Vec<ecs::LoadBalancer>,
@@ -117,12 +120,13 @@ pub(super) fn matches(
         && given(&request).as_object().into_iter().flatten().all(is_met)
 }
 
-/// Whether a service needs a new deployment to run its tasks, even if nothing else changes.
+/// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.
 pub(super) fn needs_new_deployment(known: &ecs::Service) -> bool {
     has_failed(known) || primary(known).is_some_and(|one| one.completed_count() > 0)
 }
 
-/// Whether a request has another capacity provider strategy. ECS accepts that only with a new deployment.
+/// Returns whether a request changes the service's capacity provider strategy. ECS accepts that only with a new
+/// deployment.
 pub(super) fn changes_capacity(request: &ecs::CreateServiceRequest, known: &ecs::Service) -> bool {
     let plain = |items: &[ecs::CapacityProviderStrategyItem]| -> Vec<_> {
         items.iter().map(|item| (item.capacity_provider.clone(), item.weight(), item.base())).collect()
@@ -131,7 +135,7 @@ pub(super) fn changes_capacity(request: &ecs::CreateServiceRequest, known: &ecs:
     !wanted.is_empty() && wanted != plain(&known.capacity_provider_strategy)
 }
 
-/// The update that gives a running service the settings of a request.
+/// Builds the `UpdateService` request that gives a running service the settings of `request`.
 pub(super) fn update(
     request: &ecs::CreateServiceRequest,
     known: &ecs::Service,
@@ -143,7 +147,8 @@ pub(super) fn update(
             *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
         }
     }
-    // Traffic shifting needs a port.
+    // Traffic shifting needs a load balancer or a Service Connect port. Fall back to rolling deployments when the last
+    // one is removed.
     let has_names = request.service_connect_configuration.as_ref().is_some_and(|it| !it.services.is_empty());
     if request.load_balancers.is_empty()
         && !known.load_balancers.is_empty()
@@ -159,7 +164,7 @@ fn sum(wanted: &Wanted) -> String {
     checksum(&format!("{} {}", given(&wanted.request), wanted.scaling.is_some()))
 }
 
-/// The updatable settings of a request.
+/// Returns the updatable settings of a request, as JSON.
 fn given(request: &ecs::CreateServiceRequest) -> Value {
     let mut document = to_value(request);
     if let Some(members) = document.as_object_mut() {
@@ -172,7 +177,8 @@ fn given(request: &ecs::CreateServiceRequest) -> Value {
     document
 }
 
-/// Equality, except for the defaults that the controller fills in.
+/// Returns whether `running` has every value in `wanted`. Extra fields, such as defaults that the controller fills in,
+/// are ignored.
 fn contains(running: &Value, wanted: &Value) -> bool {
     match (running, wanted) {
         (_, Value::Object(wanted)) => wanted.iter().all(|(key, value)| contains(&running[key], value)),

@@ -1,4 +1,5 @@
-//! What users and roles have called, and what their policies would deny.
+//! Queries and formats access activity: the calls that users and roles have made, and the calls that their policies
+//! would deny.
 
 use berth_proto::audit::v1::{AccessActivity, ListAccessActivityRequest, ListAccessActivityResponse};
 
@@ -8,7 +9,7 @@ use crate::failure::Failure;
 use crate::table::{Keep, Table};
 use crate::time::age;
 
-/// The calls that succeeded only because their role is in audit mode: those of one role, or of all.
+/// Returns the calls that succeeded only because their role is in audit mode, for one role or for all roles.
 pub(crate) async fn would_deny(
     client: &Client,
     role: Option<&str>,
@@ -20,7 +21,7 @@ pub(crate) async fn would_deny(
     Ok(response)
 }
 
-/// One line for each principal, action and resource.
+/// Builds a table with one row for each principal, action and resource.
 pub(crate) fn table(activities: &[AccessActivity], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("PRINCIPAL", Keep::Always),

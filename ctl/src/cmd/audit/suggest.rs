@@ -1,4 +1,4 @@
-//! `berth iam suggest`: a least-privilege policy from what a role or user has called.
+//! `berth iam suggest`: generates a least-privilege policy from the calls that a role or user has made.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +98,8 @@ impl Suggest {
     }
 }
 
-/// Actions share a statement only if they have the same resources, so it allows no other combination.
+/// Builds a policy that allows the recorded calls. Actions share a statement only if they have the same resources, so
+/// the policy allows no other combination.
 fn policy<'a>(activities: &[&'a AccessActivity]) -> Policy<'a> {
     let mut resources = BTreeMap::<&str, BTreeSet<&str>>::new();
     for activity in activities {

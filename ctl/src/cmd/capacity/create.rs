@@ -1,6 +1,7 @@
-//! `berth capacity create`: a launch template, a group, a capacity provider and its association, in this order.
+//! `berth capacity create`: creates a launch template, a group and a capacity provider, and associates the provider
+//! with the cluster, in this order.
 //!
-//! Parts that exist are skipped. If a request is rejected, the parts that this run created are deleted again.
+//! Parts that already exist are skipped. If a request is rejected, the parts that this run created are deleted again.
 
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::wait::WaitArgs;
 
-/// The name of its launch template has a prefix, and at most 128 characters.
+/// The maximum length of a group's name. The launch template's name adds a prefix, and is limited to 128 characters.
 const NAME_LENGTH: usize = 100;
-/// How long an undo waits for the machines that a new group has already started.
+/// How long a rollback waits to delete the machines that a new group has already started.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Create a group with its launch template and capacity provider
@@ -47,7 +48,7 @@ pub(crate) struct Create {
     wait: WaitArgs,
 }
 
-/// What this run has created.
+/// A resource that this run has created, and deletes again on rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Template,
@@ -106,7 +107,8 @@ impl Create {
         Ok(())
     }
 
-    /// Whether the cluster has nothing else to run tasks on. Then using the group by default moves no task.
+    /// Returns whether the cluster has no other capacity to run tasks on. In that case, making the group the default
+    /// moves no task.
     async fn is_first_capacity(
         &self,
         session: &Session,
@@ -181,7 +183,7 @@ impl Create {
         Ok(())
     }
 
-    /// Returns the failure, with what is left if not everything could be deleted.
+    /// Deletes the `created` parts if a request was rejected. Returns `failure`, extended with any parts that remain.
     async fn undo(
         &self,
         context: &Context,
@@ -190,7 +192,7 @@ impl Create {
         failure: Failure,
     ) -> Failure {
         let name = self.name.as_str();
-        // After any other failure the request may have taken effect.
+        // Roll back only after a rejection. After any other failure, the request may have taken effect.
         let is_rejected = failure.exit == Exit::Refused;
         if is_rejected && created.contains(&Part::Group) {
             context.output.note("A request was rejected. Deleting what was created.");
@@ -222,7 +224,7 @@ impl Create {
     }
 }
 
-/// Which tasks will use a new group.
+/// Returns a message that explains which tasks will use a new group.
 fn usage(provider: &str, is_default: bool, backs_fargate: bool) -> String {
     match (is_default, backs_fargate) {
         (true, true) => "It grows for all new tasks.".to_owned(),
@@ -236,7 +238,8 @@ fn usage(provider: &str, is_default: bool, backs_fargate: bool) -> String {
     }
 }
 
-/// A name that is valid for all four parts. Source: ECS API, CreateCapacityProvider.
+/// Checks that a name is valid for the launch template, the group, the capacity provider and its association. Source:
+/// ECS API, `CreateCapacityProvider`.
 fn name(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if !(1..=NAME_LENGTH).contains(&text.len()) || !text.bytes().all(is_allowed) {

@@ -1,4 +1,5 @@
-//! `berth capacity delete`: the steps of `create` in reverse. Nothing is deleted while something is in the way.
+//! `berth capacity delete`: performs the steps of `create` in reverse. Nothing is deleted if tasks, services or volumes
+//! block the deletion.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub(crate) struct Delete {
     timeout: Duration,
 }
 
-/// Deletes a group, and waits until it is gone.
+/// Deletes a group, and waits until the deletion is complete.
 pub(super) async fn group(
     context: &Context,
     session: &Session,
@@ -124,7 +125,7 @@ impl Delete {
         )))
     }
 
-    /// What is in the way, each with its remedy.
+    /// Returns the reasons why the group cannot be deleted, each with its remedy.
     fn obstacles(
         &self,
         group: &pb::Group,
@@ -157,7 +158,7 @@ impl Delete {
     }
 }
 
-/// A provider cannot be removed from its cluster while it has tasks.
+/// Stops a capacity provider's tasks, because a provider cannot be removed from its cluster while it has tasks.
 async fn stop_tasks(session: &Session, provider: &str) -> Result<(), Failure> {
     let arns = api::task_arns(session, ecs::ListTasksRequest::default(), false).await?;
     let tasks = api::tasks(session, &arns).await?.tasks;

@@ -6,7 +6,7 @@ use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
 
-/// What a provider is to a cluster.
+/// How a capacity provider is associated with a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Association {
     /// Neither associated nor in the default strategy.
@@ -51,7 +51,7 @@ pub(super) async fn delete(session: &Session, name: &str) -> Result<(), Failure>
     session.client.call(request).await.map(drop)
 }
 
-/// The session's cluster.
+/// Describes the session's cluster.
 pub(super) async fn cluster(session: &Session) -> Result<ecs::Cluster, Failure> {
     let found = api::clusters(&session.client, std::slice::from_ref(&session.cluster)).await?.clusters;
     found.into_iter().find(|cluster| cluster.status() == "ACTIVE").ok_or_else(|| {
@@ -60,7 +60,8 @@ pub(super) async fn cluster(session: &Session) -> Result<ecs::Cluster, Failure> 
     })
 }
 
-/// ECS replaces a cluster's providers as a whole, so they are read just before.
+/// Sets how a capacity provider is associated with the cluster. ECS replaces a cluster's whole provider list, so the
+/// current list is read just before.
 pub(super) async fn associate(
     session: &Session,
     name: &str,

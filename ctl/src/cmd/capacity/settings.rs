@@ -1,4 +1,5 @@
-//! The options that `berth capacity create` and `update` share, and what they mean for a driver.
+//! The options that `berth capacity create` and `update` share, and their translation to API settings for a machine
+//! driver.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +60,7 @@ pub(super) struct Settings {
     unhealthy_timeout: Option<String>,
 }
 
-/// The driver with this name, or the default one.
+/// Returns the named machine driver, or the default driver if `name` is `None`.
 pub(super) async fn driver(session: &Session, name: Option<&str>) -> Result<pb::Driver, Failure> {
     let drivers = session.client.call(pb::DescribeMachineDriversRequest {}).await?.drivers;
     let names = drivers.iter().map(|driver| driver.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -75,7 +76,7 @@ pub(super) async fn driver(session: &Session, name: Option<&str>) -> Result<pb::
     })
 }
 
-/// The `berth:` tags as the API takes them.
+/// Converts a group's `berth:` tags to the Auto Scaling API's format.
 pub(super) fn group_tags(group: &str, tags: BTreeMap<&str, String>) -> Vec<asg::Tag> {
     let tag = |(key, value): (&str, String)| asg::Tag {
         resource_id: Some(group.to_owned()),
@@ -90,7 +91,7 @@ pub(super) fn group_tags(group: &str, tags: BTreeMap<&str, String>) -> Vec<asg::
 // === impl Settings ===
 
 impl Settings {
-    /// The tags for the options that were given.
+    /// Returns the group tags that represent the options which were given.
     pub(super) fn tags(&self) -> BTreeMap<&'static str, String> {
         let all = [
             (FARGATE_TAG, self.fargate.map(|backs| backs.to_string())),
@@ -104,7 +105,7 @@ impl Settings {
         all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
-    /// The AMI id for `--image`.
+    /// Returns the AMI id that `--image` selects, if the option was given.
     pub(super) fn image_id(&self, driver: &pb::Driver) -> Result<Option<String>, Failure> {
         let Some(wanted) = &self.image else { return Ok(None) };
         let found = driver.images.iter().find(|image| image.name == *wanted).ok_or_else(|| {
@@ -114,7 +115,7 @@ impl Settings {
         Ok(Some(found.image_id.clone()))
     }
 
-    /// The policy for `--shape`.
+    /// Returns the mixed instances policy for the `--shape` option.
     pub(super) fn mixed_policy(
         &self,
         template: &asg::LaunchTemplateSpecification,
@@ -133,7 +134,7 @@ impl Settings {
         })
     }
 
-    /// The given options for which an existing group has another value.
+    /// Returns the given options whose values differ from those of an existing group.
     pub(super) fn differences(&self, group: &pb::Group) -> Vec<&'static str> {
         let differs = |given: Option<i32>, has: u32| given.is_some_and(|given| given.unsigned_abs() != has);
         let other_set = |given: &[String], has: &[String]| {

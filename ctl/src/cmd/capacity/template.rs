@@ -1,4 +1,4 @@
-//! The launch template that `berth capacity create` makes for a group. Its name marks it as the group's own.
+//! The launch template that `berth capacity create` creates for a group. Its name marks it as belonging to that group.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +21,8 @@ pub(super) async fn exists(session: &Session, group: &str) -> Result<bool, Failu
     Ok(found.iter().any(|template| template.launch_template_name() == name(group)))
 }
 
-/// Creates it, or adds a version to one that an interrupted command left. Returns whether it is new.
+/// Creates a group's launch template, or adds a version to one that an interrupted command left behind. Returns whether
+/// the template is new.
 ///
 /// `cluster` must be the name of an existing cluster, which needs no quoting.
 pub(super) async fn put(
@@ -52,7 +53,7 @@ pub(super) async fn put(
     session.client.call(request).await.map(|_| true)
 }
 
-/// Adds a version to the template with this id that differs from the latest only in its image.
+/// Adds a version to the launch template `id` that differs from the latest version only in its image.
 pub(super) async fn set_image(session: &Session, id: &str, image_id: String) -> Result<(), Failure> {
     let request = ec2::CreateLaunchTemplateVersionRequest {
         launch_template_id: Some(id.to_owned()),

@@ -1,4 +1,5 @@
-//! `berth capacity update`. What can be checked is checked before the first change.
+//! `berth capacity update`: changes a group's sizes and settings. The options are validated as far as possible before
+//! the first change.
 
 use berth_proto::asg::v1 as asg;
 use berth_proto::capacity::v1 as pb;
@@ -99,7 +100,7 @@ impl Update {
         }
     }
 
-    /// `None` if no option concerns the group itself.
+    /// Builds the `UpdateAutoScalingGroup` request, or returns `None` if no option affects the group itself.
     fn request(&self, own: &pb::LaunchTemplate) -> Option<asg::UpdateAutoScalingGroupRequest> {
         let template = asg::LaunchTemplateSpecification {
             launch_template_id: Some(own.id.clone()),

@@ -1,4 +1,4 @@
-//! The resources of a Terraform plan or state, and what Berth does with each. Pure.
+//! Pure functions that classify the resources of a Terraform plan or state by how Berth supports them.
 //!
 //! Source: OpenTofu, "JSON Output Format".
 
@@ -9,20 +9,20 @@ use serde_json::Value;
 
 const TYPES: &str = include_str!("types.txt");
 
-/// What Berth does with a resource, from best to worst.
+/// Berth's level of support for a resource, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Support {
     Supported,
-    /// It belongs to a provider that does not call AWS's API.
+    /// The resource belongs to a Terraform provider that does not call AWS's API.
     OtherProvider,
     NoEffect,
-    /// The type is supported, but not one of its arguments.
+    /// The resource type is supported, but the resource uses an unsupported argument.
     Rejected,
     NotOffered,
 }
 
-/// One instance of a resource or a data source.
+/// The support verdict for one instance of a Terraform resource or data source.
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
     pub(super) address: String,
@@ -33,7 +33,8 @@ pub(super) struct Finding {
     pub(super) reason: String,
 }
 
-/// The findings, by support and address. Resources that the plan only deletes are left out.
+/// Returns a finding for each resource, sorted by support level and address. Resources that the plan only deletes are
+/// left out.
 pub(super) fn review(document: &Value) -> Result<Vec<Finding>, &'static str> {
     if !document["format_version"].as_str().is_some_and(|version| version.starts_with(['0', '1'])) {
         return Err("it is not the output of `tofu show -json` or `terraform show -json`");
@@ -82,7 +83,7 @@ fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The resources of all modules of a state.
+/// Returns the resources of all modules in a Terraform state.
 fn resources(values: &Value) -> Vec<&Value> {
     let (mut all, mut modules) = (Vec::new(), vec![&values["root_module"]]);
     while let Some(module) = modules.pop() {
@@ -132,7 +133,8 @@ fn look_up(kind: &str, values: &Value) -> (Support, String) {
     (support, reasons.join(" "))
 }
 
-/// Whether an argument is set, or contains `part`. Blocks are lists, and any of their items counts.
+/// Returns whether the argument at `path` is set, or contains `part` if that is given. Nested blocks are lists, and a
+/// match in any item counts.
 fn is_set(value: &Value, path: &str, part: Option<&str>) -> bool {
     let (step, rest) = path.split_once('.').unwrap_or((path, ""));
     match value {

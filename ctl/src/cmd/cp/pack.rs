@@ -1,4 +1,4 @@
-//! Files of this machine as a tar archive, piece by piece.
+//! Packs local files into a tar archive, and streams it in chunks.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -8,14 +8,14 @@ use tokio::sync::mpsc;
 use crate::conduit::CHUNK_BYTES;
 use crate::failure::{Failure, OrUsage as _};
 
-/// Hands on what is written, and waits until it is taken.
+/// A writer that sends its bytes to a channel, and blocks while the channel is full.
 struct Chunks(mpsc::Sender<Vec<u8>>);
 
-/// Packs a file, or a directory with all that is in it, under this name. Links stay links.
+/// Packs the file or directory tree at `local`, naming it `name` in the archive. Symbolic links are not followed.
 pub(super) fn pack(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> Result<(), Failure> {
     let written = write(local, name, sender);
     match written {
-        // Whoever does not take it says why.
+        // The receiver of the chunks has stopped, and reports its own error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.or_usage(|| format!("reading {}", local.display())),
     }

@@ -1,5 +1,5 @@
-//! A tar archive from a container, unpacked here. What is in it is not trusted: nothing is written outside of where it
-//! belongs, and no link that leads out is made.
+//! Unpacks a tar archive from a container. The archive is untrusted: nothing is written outside the destination, and
+//! symbolic links whose target path is outside the copied tree are skipped.
 
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
@@ -9,16 +9,17 @@ use tokio::sync::mpsc;
 
 use crate::failure::{Failure, OrUsage as _};
 
-/// What comes, piece by piece.
+/// The chunks of the incoming archive.
 type Chunks = mpsc::Receiver<io::Result<Vec<u8>>>;
 
-/// Reads what comes, and waits for it.
+/// A blocking reader over the chunks of the incoming archive.
 struct Reader {
     chunks: Chunks,
     rest: io::Cursor<Vec<u8>>,
 }
 
-/// Unpacks into a directory that is there, or as what has this name; what was left out.
+/// Unpacks the archive into `local` if that is an existing directory, and otherwise under the name `local`. Returns the
+/// paths of the skipped entries.
 pub(super) fn unpack(chunks: Chunks, local: &Path) -> Result<Vec<PathBuf>, Failure> {
     let reader = Reader { chunks, rest: io::Cursor::default() };
     write(reader, local).or_usage(|| format!("writing {}", local.display()))
@@ -30,7 +31,7 @@ fn write(reader: Reader, local: &Path) -> io::Result<Vec<PathBuf>> {
     }
     let parent =
         local.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    // Under another name than it has in the archive: it appears there once it is whole.
+    // Unpack into a temporary directory and then rename, so that the destination appears only when complete.
     let draft = tempfile::Builder::new().prefix(".berth-cp").tempdir_in(parent)?;
     let (top, left_out) = entries(reader, draft.path())?;
     let top = top.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is empty"))?;
@@ -38,7 +39,7 @@ fn write(reader: Reader, local: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(left_out)
 }
 
-/// Unpacks all entries; the first component of their paths, and what was left out.
+/// Unpacks all entries into `root`. Returns the archive's top-level name, and the paths of the skipped entries.
 fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<PathBuf>)> {
     let mut archive = Archive::new(reader);
     archive.set_preserve_permissions(true);
@@ -49,7 +50,7 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
         let path = entry.path()?.into_owned();
         top = top.or_else(|| path.components().next().map(|first| PathBuf::from(first.as_os_str())));
         match entry.header().entry_type() {
-            // Last, because one may not be writable.
+            // Directories are unpacked last, because their mode may be read-only.
             EntryType::Directory => directories.push(entry),
             EntryType::Symlink if leads_out(&path, entry.link_name()?.as_deref()) => left_out.push(path),
             EntryType::Regular
@@ -71,7 +72,7 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
     Ok((top, left_out))
 }
 
-/// Whether a link leads to somewhere outside of what is copied.
+/// Returns whether the target path of a symbolic link is outside the copied tree.
 fn leads_out(link: &Path, target: Option<&Path>) -> bool {
     let Some(target) = target else { return true };
     let mut depth = 0_usize;
@@ -80,7 +81,7 @@ fn leads_out(link: &Path, target: Option<&Path>) -> bool {
         match component {
             Component::Normal(_) => depth += 1,
             Component::CurDir => {}
-            // Above its first directory it is outside.
+            // `..` must not climb out of the archive's top-level directory.
             Component::ParentDir if depth > 1 => depth -= 1,
             Component::ParentDir | Component::RootDir | Component::Prefix(_) => return true,
         }

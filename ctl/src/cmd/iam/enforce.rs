@@ -42,7 +42,7 @@ pub(crate) struct Enforce {
     audit: bool,
 }
 
-/// Says on a terminal that the cluster is not strict. Scripts see nothing, and a failure is ignored.
+/// Prints a reminder if strict mode is off and the output is a terminal. Errors are ignored.
 pub(crate) async fn remind(context: &Context, client: &Client) {
     if context.output.is_live()
         && let Ok(mode) = client.call(DescribeAccessModeRequest {}).await
@@ -129,7 +129,7 @@ impl Enforce {
         }
     }
 
-    /// Whether this command would end audit mode for a principal, `role/NAME`.
+    /// Returns whether this command would end audit mode for `principal`, which has the form `role/NAME`.
     fn covers(&self, principal: &str, mode: &AccessMode) -> bool {
         let name = |reference: &str| reference.rsplit('/').next().unwrap_or_default().to_owned();
         let role = name(principal);

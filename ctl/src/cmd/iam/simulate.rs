@@ -1,4 +1,4 @@
-//! `berth iam simulate`.
+//! `berth iam simulate`: shows whether a principal may perform actions, and which policy statement decides.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ impl Simulate {
         }
         let is_in_cluster = |action: &String| action.starts_with("ecs:") || action.starts_with("berth:");
         if !keys.contains_key("ecs:cluster") && self.actions.iter().any(is_in_cluster) {
-            // If the cluster cannot be described, the result lists the key as missing.
+            // If the cluster cannot be described, the simulation reports the condition key `ecs:cluster` as missing.
             let request =
                 DescribeClustersRequest { clusters: vec![session.cluster.clone()], ..Default::default() };
             let clusters = session.client.call(request).await.unwrap_or_default().clusters;
@@ -90,7 +90,7 @@ impl Simulate {
     }
 }
 
-/// Completes a principal with the partition and account in the caller's ARN.
+/// Returns the ARN of the principal to simulate, taking the partition and the account from the caller's ARN.
 fn source_arn(principal: Option<&str>, caller: &str) -> String {
     let part = |index| caller.splitn(6, ':').nth(index).unwrap_or_default();
     let name = match principal.unwrap_or_else(|| part(5)) {

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::image::name::{Name, Reference};
 use crate::view::image::users;
 
-/// The limit of BatchDeleteImage.
+/// The maximum number of images in one `BatchDeleteImage` call.
 const BATCH: usize = 100;
 
 /// Delete tags, images or repositories
@@ -82,7 +82,8 @@ impl Delete {
         }
     }
 
-    /// What to delete of a repository's images. Fails if one is in use.
+    /// Returns the tags or digests that `name` selects for deletion. Fails if an image is in use, unless `--force` is
+    /// given.
     fn select(&self, name: &Name, images: &[ecr::ImageDetail]) -> Result<Vec<Reference>, Failure> {
         let is_meant = |image: &&ecr::ImageDetail| match &name.reference {
             Some(Reference::Tag(tag)) => image.image_tags.contains(tag),
@@ -124,7 +125,7 @@ impl Delete {
                     ..Default::default()
                 };
                 let failures = session.client.call(request).await?.failures;
-                // An earlier name may have meant the same image.
+                // Ignore `ImageNotFound`: an earlier argument may have deleted the same image.
                 if let Some(failure) =
                     failures.iter().find(|failure| failure.failure_code() != "ImageNotFound")
                 {
@@ -141,14 +142,15 @@ impl Delete {
             if !self.unused {
                 break;
             }
-            // The platforms of a deleted index are now unused too.
+            // Deleting an image index leaves its per-platform images unused, so select again.
             references = self.select(name, &images(session, &name.repository).await?)?;
         }
         Ok(deleted)
     }
 }
 
-/// Signatures and other referrers have no tag, but belong to their subject.
+/// Returns whether nothing refers to an image. Signatures and other referrers have no tag, but count as used because
+/// they belong to their subject image.
 fn is_unused(image: &ecr::ImageDetail) -> bool {
     image.image_tags.is_empty()
         && image.used_by.is_empty()

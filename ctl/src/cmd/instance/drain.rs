@@ -1,4 +1,4 @@
-//! `berth instance drain`: services move their tasks away; with `--wait`, until nothing runs there.
+//! `berth instance drain`: moves service tasks off container instances, and with `--wait` waits until they are empty.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::time::parse_duration;
 use crate::view;
 use crate::wait::POLL;
 
-/// Let services move their tasks away, and place nothing new
+/// Move service tasks off instances and stop placing tasks there
 #[derive(Debug, Args)]
 #[command(after_help = "\
 One-off tasks keep running unless you pass --stop-standalone. `berth instance drains` shows what blocks a
@@ -51,7 +51,7 @@ pub(crate) struct Drain {
     timeout: Duration,
 }
 
-/// `berth instance drains`.
+/// Runs `berth instance drains`, which lists the progress of all drains.
 pub(super) async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let response = drains(session, Vec::new()).await?;
     show(context, &response, &response.drains)
@@ -63,7 +63,7 @@ impl Drain {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let ids = api::whole_instance_ids(session, &self.instances).await?;
         let volumes = match volume::on_instances(session, &ids).await {
-            // Older controllers have no volumes.
+            // Older controllers do not support volumes, so ignore the error.
             Err(_) if !self.move_volumes => Vec::new(),
             volumes => volumes?,
         };
@@ -134,7 +134,7 @@ fn show(
     context.output.result(response, ids, || context.output.table(&table, "No instance is DRAINING."))
 }
 
-/// How the waiting ended.
+/// Returns the final message of `--wait`, with a warning about instances whose agents are disconnected.
 fn outcome(drains: &[Progressing]) -> String {
     let lost: Vec<&str> = drains
         .iter()
@@ -150,7 +150,8 @@ fn outcome(drains: &[Progressing]) -> String {
     )
 }
 
-/// `4 of 9 tasks left: 2 of service web (its successor is not healthy yet), task 3f2a91c0b7e4 (…)`.
+/// Formats the progress of drains, such as `4 of 9 tasks left: 2 of service web (its successor is not healthy yet),
+/// task 3f2a91c0b7e4 (…)`.
 fn summary(drains: &[Progressing]) -> String {
     let blockers: Vec<_> = drains.iter().flat_map(|drain| &drain.blockers).collect();
     let began: u32 = drains.iter().map(|drain| drain.tasks_at_start).sum();

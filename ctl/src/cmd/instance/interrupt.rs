@@ -1,4 +1,4 @@
-//! `berth instance interrupt`: an owner wants back what tasks of FARGATE_SPOT have.
+//! `berth instance interrupt`: reclaims container instances from their `FARGATE_SPOT` tasks.
 
 use berth_proto::scheduler::v1::InterruptInstancesRequest;
 use clap::Args;
@@ -9,7 +9,7 @@ use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::view;
 
-/// Take an instance back from tasks of FARGATE_SPOT
+/// Interrupt the FARGATE_SPOT tasks on instances
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Spot tasks stop within two minutes; services start replacements first. No Spot task is placed on the

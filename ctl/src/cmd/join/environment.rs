@@ -8,7 +8,7 @@ use crate::profile::write_private;
 
 const VARIABLE: &str = "BERTH_FLAGS=";
 
-/// systemd would interpret these.
+/// Characters that systemd would interpret in an environment file.
 const SPECIAL: [char; 5] = ['"', '\'', '\\', '$', '`'];
 
 #[derive(Debug, Default, PartialEq)]
@@ -21,7 +21,7 @@ pub(super) struct Environment {
 // === impl Environment ===
 
 impl Environment {
-    /// A missing file is empty.
+    /// Loads an environment file. A missing file is treated as empty.
     pub(super) fn load(path: PathBuf) -> Result<Self, Failure> {
         let text = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
@@ -53,7 +53,7 @@ impl Environment {
         &self.flags
     }
 
-    /// The value of a flag.
+    /// Returns the value of `flag`, or `None` if it is not set.
     pub(super) fn get(&self, flag: &str) -> Option<String> {
         let at = self.flags.iter().position(|word| name(word) == flag)?;
         self.flags[at]
@@ -62,12 +62,12 @@ impl Environment {
             .or_else(|| self.flags.get(at + 1).cloned())
     }
 
-    /// Sets a flag, if there is a value.
+    /// Sets `flag` to `value`. Does nothing if `value` is `None`.
     pub(super) fn set(&mut self, flag: &str, value: Option<&str>) -> Result<(), Failure> {
         value.map_or(Ok(()), |value| self.add(&[flag.to_owned(), value.to_owned()]))
     }
 
-    /// Appends flags with their values, in place of those with the same names.
+    /// Appends flags with their values, replacing existing flags of the same names.
     pub(super) fn add(&mut self, words: &[String]) -> Result<(), Failure> {
         let is_unsafe = |char: char| char.is_whitespace() || char.is_control() || SPECIAL.contains(&char);
         if let Some(word) = words.iter().find(|word| word.is_empty() || word.contains(is_unsafe)) {

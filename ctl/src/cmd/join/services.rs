@@ -12,13 +12,14 @@ use clap::ValueEnum;
 use crate::dev::process;
 use crate::failure::{Failure, OrUsage as _};
 
-/// Where the systemd units expect their files.
+/// The directory in which the systemd units expect the identity and environment files.
 pub(super) const CONFIG_DIR: &str = "/etc/berth";
 
-/// As `TimeoutStopSec` of the units.
+/// How long a background process may take to stop. Matches `TimeoutStopSec` of the systemd units.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A restart also waits for the units that it depends on, such as Docker's.
+/// The timeout of a `systemctl` call. It is long because a restart also waits for the unit's dependencies, such as
+/// Docker.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,7 +43,7 @@ pub(super) struct Services {
 // === impl Services ===
 
 impl Services {
-    /// Creates the configuration directory.
+    /// Resolves how the agent and the proxy are started, and creates the configuration directory.
     pub(super) fn new(start: Start, config_dir: &Path, state_dir: &Path) -> Result<Self, Failure> {
         let has_units = config_dir == Path::new(CONFIG_DIR) && Path::new("/run/systemd/system").is_dir();
         let start = match start {
@@ -77,7 +78,8 @@ impl Services {
         self.config_dir.join(format!("{}.env", component.name()))
     }
 
-    /// It restarts even if no file has changed: an earlier run may have been interrupted after writing them.
+    /// Restarts the agent or the proxy, even if no file has changed: an earlier run may have been interrupted after
+    /// writing the files.
     pub(super) async fn restart(&self, component: Component, flags: &[String]) -> Result<(), Failure> {
         match self.start {
             Start::Systemd => {
@@ -120,7 +122,7 @@ fn program(component: Component) -> String {
     format!("berth-{}", component.name())
 }
 
-/// Only the last directory is private.
+/// Creates `directory` with mode 0700. Missing parents get the default mode.
 fn create(directory: &Path) -> Result<(), Failure> {
     let parents = directory.parent().map_or(Ok(()), std::fs::create_dir_all);
     let created = parents.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(directory));

@@ -1,4 +1,4 @@
-//! Staying with a task to its end: its start, what it prints, and how it ended.
+//! Follows a task of `berth run` until it stops: shows its progress, prints its logs and returns its exit code.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use crate::names::{short, short_id};
 use crate::progress::Progress;
 use crate::wait::machines::Machines;
 
-/// One task, and somebody who waits for its first line.
+/// How often the task's status is polled. It is short, because a user is waiting for the first line of output.
 const POLL: Duration = Duration::from_millis(100);
 
-/// How long the rest of the log is waited for when the task has stopped.
+/// How long to wait for the remaining log lines after the task has stopped.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
-/// A shell's code for a command that Ctrl-C ended.
+/// The exit code that shells use for a command interrupted by Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
 struct Attendance<'a> {
     context: &'a Context,
     session: &'a Session,
-    /// Id of the task.
+    /// The task ID.
     id: String,
     lines: Lines,
     progress: Option<Progress>,
@@ -38,7 +38,7 @@ struct Attendance<'a> {
     is_out_of_time: bool,
 }
 
-/// Stays with the task until it has stopped; the exit is that of `container`.
+/// Follows the task until it has stopped, and returns the exit code of `container`.
 pub(super) async fn attend(
     context: &Context,
     session: &Session,
@@ -73,7 +73,7 @@ pub(super) async fn attend(
     outcome(&stopped, container)
 }
 
-/// How the task ended, as an exit.
+/// Returns the exit code of the stopped task's `container`, or an error with the stop reasons if it has no exit code.
 fn outcome(task: &Task, container: &str) -> Result<Exit, Failure> {
     let main = task.containers.iter().find(|one| one.name() == container).or_else(|| task.containers.first());
     if let Some(code) = main.and_then(|one| one.exit_code) {
@@ -104,15 +104,16 @@ fn status_line(task: &Task) -> String {
 // === impl Attendance ===
 
 impl Attendance<'_> {
-    /// The task when it has stopped; nothing when the person at the terminal does not want to wait for that.
+    /// Prints logs until the task has stopped, and returns the task. The first Ctrl-C stops the task; a second one
+    /// returns `None` without waiting.
     async fn until_stopped(&mut self) -> Result<Option<Task>, Failure> {
         let mut poll = tokio::time::interval(POLL);
         poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                // Cancel-safe: a chunk that was taken is printed before the next await.
+                // Cancel-safe: a received chunk is printed before the next await.
                 chunk = next(&mut self.stream) => self.print(chunk)?,
-                // Cancel-safe: a signal that comes later is seen later.
+                // Cancel-safe: the next iteration listens for Ctrl-C again.
                 _ = tokio::signal::ctrl_c() => {
                     self.interrupts += 1;
                     if self.interrupts > 1 {
@@ -120,7 +121,7 @@ impl Attendance<'_> {
                     }
                     self.stop("interrupted at the terminal").await?;
                 }
-                // Cancel-safe: a tick that was missed comes again.
+                // Cancel-safe: a cancelled wait consumes no tick.
                 _ = poll.tick() => {
                     let task = self.look().await?;
                     if task.last_status() == "STOPPED" {
@@ -141,10 +142,10 @@ impl Attendance<'_> {
         api::all_found(&response.failures, "task", "it stopped too long ago and its record has expired")?;
         let task = response.tasks.into_iter().next().unwrap_or_default();
         let is_stopped = task.last_status() == "STOPPED";
-        // What never ran has printed nothing; how it ended tells why.
+        // A task that never ran has no logs; its stop reason explains the failure.
         let has_run = if is_stopped { has_exited(&task) } else { task.last_status() == "RUNNING" };
         if has_run && self.stream.is_none() && !self.log_is_over {
-            // From here on the terminal is the task's.
+            // Remove the progress line, because the task's output takes over the terminal.
             self.progress = None;
             self.stream = Some(self.log(!is_stopped));
         } else if let Some(progress) = self.progress.as_mut().filter(|_| !is_stopped) {
@@ -171,9 +172,9 @@ impl Attendance<'_> {
             Some(Ok(chunk)) if chunk.error.is_empty() => self.lines.chunk(&chunk)?,
             Some(Ok(chunk)) => self.context.output.note(&format!("its log stream ended: {}", chunk.error)),
             Some(Err(failure)) if failure.silent => return Err(failure),
-            // The task goes on, and its exit code is worth more than its output.
+            // Keep waiting: the task is still running, and its exit code matters more than its output.
             Some(Err(failure)) => self.context.output.note(&format!("its log cannot be read: {failure}")),
-            // The end of the log: nothing more to show until the task has stopped.
+            // The log stream has ended. Keep polling until the task has stopped.
             None => {
                 self.stream = None;
                 self.log_is_over = true;
@@ -192,7 +193,7 @@ impl Attendance<'_> {
         self.session.client.call(request).await.map(|_| ())
     }
 
-    /// What the task printed at its end may still be on its way.
+    /// Prints the log lines that are still in transit after the task has stopped.
     async fn last_words(&mut self) -> Result<(), Failure> {
         self.progress = None;
         if let Some(mut stream) = self.stream.take() {
@@ -205,7 +206,7 @@ impl Attendance<'_> {
     }
 }
 
-/// The next chunk; never ready while there is no stream.
+/// Returns the next log chunk. Stays pending forever if there is no stream.
 async fn next(stream: &mut Option<LogStream>) -> Option<Result<berth_proto::agent::v1::LogChunk, Failure>> {
     match stream {
         Some(stream) => stream.next().await,

@@ -1,4 +1,4 @@
-//! A task definition made from an image, and registered only when it differs from the last one.
+//! The task definition for `berth run --image`. It is registered only if it differs from the family's latest revision.
 
 use berth_proto::ecs::v1::{
     ContainerDefinition, PortMapping, RegisterTaskDefinitionRequest, TaskDefinition, TaskDefinitionStatus,
@@ -10,10 +10,10 @@ use crate::context::Session;
 use crate::failure::{Exit, Failure};
 use crate::json;
 
-/// What is set aside for a task that does not say how much memory it needs.
+/// The memory reservation of a task that is run without `--memory`.
 const RESERVED_MIB: i32 = 128;
 
-/// The request that registers the task definition of an image.
+/// Builds the request that registers a single-container task definition for an image.
 pub(super) fn definition(
     image: &str,
     cpu_units: i32,
@@ -38,7 +38,7 @@ pub(super) fn definition(
     }
 }
 
-/// `registry.example:5000/team/web:v2` is `web`.
+/// Returns the short name of an image, such as `web` for `registry.example:5000/team/web:v2`.
 fn name_of(image: &str) -> String {
     let without_digest = image.split('@').next().unwrap_or(image);
     let last = without_digest.rsplit('/').next().unwrap_or(without_digest);
@@ -48,7 +48,7 @@ fn name_of(image: &str) -> String {
     if name.is_empty() { "image".to_owned() } else { name }
 }
 
-/// The newest revision of the family when it is the same, a new one otherwise.
+/// Returns the family's latest revision if it matches `wanted`, and otherwise registers a new revision.
 pub(super) async fn registered(
     session: &Session,
     wanted: RegisterTaskDefinitionRequest,
@@ -60,14 +60,14 @@ pub(super) async fn registered(
                 return Ok(definition);
             }
         }
-        // There is none of the family yet.
+        // The family has no revision yet.
         Err(failure) if failure.exit == Exit::Refused => {}
         Err(failure) => return Err(failure),
     }
     Ok(session.client.call(wanted).await?.task_definition.unwrap_or_default())
 }
 
-/// True when the definition has all that is wanted, and what it has beyond that is only what the API fills in.
+/// Returns whether `found` matches `wanted`, apart from the defaults that the API fills in.
 fn is_same(wanted: &RegisterTaskDefinitionRequest, found: &TaskDefinition) -> bool {
     let ([wanted], [found]) =
         (wanted.container_definitions.as_slice(), found.container_definitions.as_slice())
@@ -81,7 +81,7 @@ fn is_same(wanted: &RegisterTaskDefinitionRequest, found: &TaskDefinition) -> bo
         && contains(&json::to_value(found), &json::to_value(wanted))
 }
 
-/// True when every member of `part` is in `whole`, with the same value.
+/// Returns whether every field of `part` is in `whole` with the same value, recursively.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {

@@ -1,4 +1,5 @@
-//! `berth service autoscale` and `berth service scaling`: a count that follows the load, and why it is what it is.
+//! `berth service autoscale` and `berth service scaling`: configure a service's autoscaling, and show its policies and
+//! activity.
 
 use std::slice;
 
@@ -20,10 +21,10 @@ use crate::view::scaling as view;
 
 const NAMESPACE: &str = "ecs";
 const DIMENSION: &str = "ecs:service:DesiredCount";
-/// Shown unless more are asked for.
+/// The number of recent scaling activities to show.
 const ACTIVITIES: i32 = 20;
 
-/// Have the number of tasks follow the load
+/// Configure target tracking autoscaling
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Scales out within about 30 seconds, and scales in after five minutes of lower load. --cpu, --memory and
@@ -56,7 +57,7 @@ pub(crate) struct Autoscale {
     off: bool,
 }
 
-/// Show why a service has as many tasks as it has
+/// Show scaling policies and recent scaling activity
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berth service scaling web")]
 pub(crate) struct Scaling {
@@ -67,7 +68,8 @@ pub(crate) struct Scaling {
 // === impl Autoscale ===
 
 impl Autoscale {
-    /// Between these counts, by CPU, memory and requests.
+    /// Creates settings that scale a service between `min` and `max` tasks, with optional CPU, memory and request
+    /// targets.
     pub(in crate::cmd) fn new(
         name: &str,
         (min, max): (i32, i32),
@@ -92,7 +94,7 @@ impl Autoscale {
         Ok(())
     }
 
-    /// Makes it so.
+    /// Registers the service as a scalable target and puts its scaling policies. Returns the scalable target.
     pub(in crate::cmd) async fn set(
         &self,
         context: &Context,
@@ -151,7 +153,8 @@ impl Autoscale {
     }
 }
 
-/// Policies leave a count alone that is outside its bounds; whoever names bounds means now.
+/// Moves the desired count into the scalable target's bounds. Scaling policies would leave it outside, but a user who
+/// sets bounds expects them to apply immediately.
 async fn bring_in(
     context: &Context,
     session: &Session,
@@ -175,7 +178,7 @@ async fn bring_in(
     Ok(())
 }
 
-/// What names the load balancer of a service and its target group to policies.
+/// Returns the `ResourceLabel` that identifies a service's load balancer and target group in a scaling policy.
 async fn label(session: &Session, service: &Service) -> Result<String, Failure> {
     let none = || {
         let name = service.service_name();

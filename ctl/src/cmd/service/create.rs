@@ -1,4 +1,4 @@
-//! `berth service create`.
+//! `berth service create`: creates a service from flags or a file.
 
 use berth_proto::ecs::v1::{
     CreateServiceRequest, LaunchType, SchedulingStrategy, ServiceConnectConfiguration, ServiceConnectService,
@@ -17,7 +17,7 @@ use crate::input;
 use crate::syntax;
 use crate::wait::WaitArgs;
 
-/// Make a service
+/// Create a service
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -58,7 +58,7 @@ impl Create {
         let (is_connected, moves_traffic) = (self.connect.is_some(), self.settings.moves_traffic());
         let request = self.request(session)?;
         let (mut request, Self { wait, expose, .. }) = (request, self);
-        // A file may name another cluster than the one in use.
+        // The request file may name a cluster other than the session's.
         let session = session.in_cluster(request.cluster());
         let exposed = expose.prepare(&session, &mut request).await?;
         if moves_traffic {
@@ -133,7 +133,7 @@ impl Create {
     }
 }
 
-/// It is found in the namespace of its cluster.
+/// Returns a Service Connect configuration that publishes one port in the cluster's default namespace.
 fn connect(port_name: String, discovery_name: Option<String>) -> ServiceConnectConfiguration {
     let port = ServiceConnectService { port_name: Some(port_name), discovery_name, ..Default::default() };
     ServiceConnectConfiguration { enabled: Some(true), services: vec![port], ..Default::default() }

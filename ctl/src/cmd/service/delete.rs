@@ -1,4 +1,4 @@
-//! `berth service delete`.
+//! `berth service delete`: deletes services, and optionally waits until their tasks have stopped.
 
 use berth_proto::ecs::v1::DeleteServiceRequest;
 use clap::Args;
@@ -41,7 +41,7 @@ impl Delete {
         if self.wait.wait { self.until_gone(context, &session.patient(), &names).await } else { Ok(()) }
     }
 
-    /// Gone is INACTIVE, or not found any more, with no task left.
+    /// Waits until each service is `INACTIVE` or not found, which means that it has no tasks left.
     async fn until_gone(
         &self,
         context: &Context,

@@ -1,4 +1,4 @@
-//! `berth service deployments`, `rollback` and `continue`: what became of a service's deployments, and going back.
+//! `berth service deployments`, `rollback` and `continue`: list, roll back and approve the deployments of a service.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(crate) struct Deployments {
     details: bool,
 }
 
-/// Go back to an earlier revision of a service
+/// Roll a service back to an earlier revision
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without a revision, rolls back the deployment in progress, or else returns to the last successful revision.
@@ -54,7 +54,7 @@ pub(crate) struct Rollback {
     wait: WaitArgs,
 }
 
-/// Let a deployment go on that waits at a pause, or send it back
+/// Approve a paused deployment, or roll it back
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  berth service continue web\n  berth service continue web --rollback")]
 pub(crate) struct Continue {
@@ -75,7 +75,7 @@ impl Deployments {
         let mut details = Vec::new();
         if self.details {
             for one in all {
-                // Who has no metrics has deployments all the same.
+                // Show the deployment even if its request metrics cannot be read.
                 let answers = shift::answers(session, one, context.now_unix_ms()).await.unwrap_or_default();
                 details.push(view::details(one, &answers));
             }
@@ -110,7 +110,7 @@ impl Rollback {
             ServiceDeploymentStatus::Successful
         };
         let arn = match under_way {
-            // Repeating the command must not undo the rollback.
+            // A rollback is already under way. Do not start another, which would undo it.
             Some(back) if back.status() != ServiceDeploymentStatus::InProgress => {
                 back.service_deployment_arn.unwrap_or_default()
             }
@@ -152,7 +152,7 @@ async fn until_rolled_back(
         Ok::<_, Failure>(session.client.call(request).await?.service_deployments.pop().unwrap_or_default())
     };
     let began = Instant::now();
-    // Until the scheduler acts on the request, the primary deployment is still the one to undo.
+    // Until the scheduler acts on the rollback request, the primary deployment is still the one being rolled back.
     while describe().await?.status() == ServiceDeploymentStatus::RollbackRequested {
         if began.elapsed() >= timeout {
             return Err(Failure::timed_out(format!("the rollback has not started after {timeout:?}")));

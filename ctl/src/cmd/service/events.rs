@@ -1,4 +1,4 @@
-//! `berth service events`: what happened to a service, in ECS's own words.
+//! `berth service events`: prints the ECS service events of services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::output::Ink;
 use crate::time::date_time;
 
-/// Show what happened to a service
+/// Show service events
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  berth service events web\n  berth service events web -f --tail 0")]
 pub(crate) struct Events {
@@ -27,7 +27,7 @@ pub(crate) struct Events {
     tail: Option<usize>,
 }
 
-/// Events are for reading: a second late is soon enough.
+/// The poll interval of `--follow`. People read these events, so a delay of a second is acceptable.
 const FOLLOW: Duration = Duration::from_secs(1);
 
 // === impl Events ===
@@ -50,7 +50,7 @@ impl Events {
                 .flat_map(|service| &service.events)
                 .filter(|event| seen.insert(event.id().to_owned()))
                 .collect();
-            // Newest first in the API, oldest first for people.
+            // The API returns the newest event first; print the oldest first.
             news.reverse();
             news.sort_by_key(|event| event.created_at.map(|at| (at.seconds, at.nanos)));
             let hidden = skip.take().map_or(0, |tail| news.len().saturating_sub(tail));

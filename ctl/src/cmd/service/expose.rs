@@ -1,4 +1,4 @@
-//! `berth service create --port 8080 --expose 80`: a load balancer of its own for a new service.
+//! `berth service create --port 8080 --expose 80`: creates a dedicated load balancer for a new service.
 
 use berth_proto::ecs::v1::{
     CreateServiceRequest, DescribeTaskDefinitionRequest, LoadBalancer as Behind, NetworkMode, TaskDefinition,
@@ -15,10 +15,10 @@ use crate::failure::Failure;
 use crate::owner;
 use crate::view::load_balancer::address;
 
-/// How long an exposed application may take to start by default; the same as with `berth up`.
+/// The default health check grace period of an exposed service. `berth up` has the same default.
 pub(in crate::cmd) const GRACE_PERIOD_SECONDS: i32 = 120;
 
-/// Where people reach a service
+/// The options that put a new service behind a load balancer
 #[derive(Debug, Args)]
 pub(in crate::cmd) struct Expose {
     /// Create a load balancer that listens on this port on every proxy host
@@ -32,18 +32,19 @@ pub(in crate::cmd) struct Expose {
     health_path: String,
 }
 
-/// What a service is reached by.
+/// The load balancer of an exposed service.
 pub(in crate::cmd) struct Exposed {
     balancer: LoadBalancer,
     is_new: bool,
-    /// Where it answers.
+    /// The URL at which the service is reachable.
     pub(in crate::cmd) address: String,
 }
 
 // === impl Expose ===
 
 impl Expose {
-    /// Makes the load balancer, puts it into the request, and says where it answers.
+    /// Creates the load balancer, its target group and its listener, and adds them to `request`. Returns `None` without
+    /// `--expose`.
     pub(in crate::cmd) async fn prepare(
         &self,
         session: &Session,
@@ -87,7 +88,7 @@ impl Expose {
         };
         let arn = balancer.load_balancer_arn.clone();
         let asked = DescribeListenersRequest { load_balancer_arn: arn.clone(), ..Default::default() };
-        // What was there before stays, whatever comes of this.
+        // A load balancer that already has listeners existed before, so `undo` must not delete it.
         let is_new = session.client.call(asked).await?.listeners.is_empty();
         let made = Exposed { balancer, is_new, address: String::new() };
         let listener = CreateListenerRequest {
@@ -99,7 +100,7 @@ impl Expose {
             ..CreateListenerRequest::default()
         };
         if let Err(failure) = session.client.call(listener).await {
-            // The port is taken, most likely.
+            // The most likely cause is that the port is already in use.
             made.undo(session).await;
             return Err(failure);
         }
@@ -110,7 +111,7 @@ impl Expose {
             container_port: Some(port.into()),
             ..Behind::default()
         });
-        // It may have got an address with its port.
+        // Describe the load balancer again: adding the listener may have given it a virtual IP.
         let asked = DescribeLoadBalancersRequest {
             load_balancer_arns: arn.into_iter().collect(),
             ..DescribeLoadBalancersRequest::default()
@@ -126,7 +127,7 @@ impl Expose {
 // === impl Exposed ===
 
 impl Exposed {
-    /// Takes away what was made for a service that there is none of.
+    /// Deletes the load balancer after the service could not be created, unless the load balancer existed before.
     pub(super) async fn undo(&self, session: &Session) {
         if self.is_new {
             let _ = delete(&session.client, &self.balancer).await;
@@ -134,7 +135,7 @@ impl Exposed {
     }
 }
 
-/// The container that listens there.
+/// Returns the name of the container that has a port mapping for `port`.
 fn container(definition: &TaskDefinition, port: u16) -> Result<String, Failure> {
     let listens = definition.container_definitions.iter().find(|container| {
         container.port_mappings.iter().any(|mapping| mapping.container_port == Some(port.into()))
@@ -146,10 +147,10 @@ fn container(definition: &TaskDefinition, port: u16) -> Result<String, Failure> 
     })
 }
 
-/// How long the name of a load balancer may be.
+/// The maximum length of a load balancer's name.
 const NAME_LENGTH: usize = 32;
 
-/// A service's name as load balancers are named: letters, digits and hyphens, none of these at an end.
+/// Converts a service name to a valid load balancer name: letters, digits and hyphens, with no hyphen at either end.
 fn name(service: &str) -> String {
     if service.len() > NAME_LENGTH {
         return own_name(service);
@@ -161,7 +162,8 @@ fn plain(text: &str) -> String {
     text.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect()
 }
 
-/// The same of any text, and another one of each other text, however long or odd they are.
+/// Converts any text to a valid load balancer name. A text that is too long or invalid gets a hash suffix, so that
+/// different texts get different names.
 pub(in crate::cmd) fn own_name(text: &str) -> String {
     let plain = plain(text);
     if plain == text && text.len() <= NAME_LENGTH && text.trim_matches('-') == text {

@@ -1,4 +1,4 @@
-//! A second target group for each load balancer of a service, so that a deployment can move traffic.
+//! Creates an alternate target group for each load balancer of a service, so that deployments can shift traffic.
 
 use berth_proto::ecs::v1::{AdvancedConfiguration, LoadBalancer as Behind};
 use berth_proto::elb::v2::{
@@ -12,7 +12,8 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::owner;
 
-/// Makes what is missing, and names the rule that sends requests to the service.
+/// Creates the missing alternate target groups, and sets each production listener rule to the rule that forwards to the
+/// service.
 pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
     for behind in balancers.iter_mut().filter(|behind| behind.advanced_configuration.is_none()) {
         let arn = behind.target_group_arn().to_owned();
@@ -25,7 +26,8 @@ pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]
         let request = CreateTargetGroupRequest { tags: owner::elb(session), ..twin(group) };
         let made = session.client.call(request).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
-        // After an earlier service of the same name its rule still has both.
+        // An alternate group that is in use may be left from an earlier service of the same name. In that case one rule
+        // still forwards to both groups.
         if !made.load_balancer_arns.is_empty()
             && !rules.iter().any(|rule| leads_to(rule, &arn) && leads_to(rule, made.target_group_arn()))
         {
@@ -64,7 +66,7 @@ async fn describe(session: &Session, arn: &str) -> Result<TargetGroup, Failure> 
     Ok(session.client.call(request).await?.target_groups.pop().unwrap_or_default())
 }
 
-/// Names another production rule if the current one was deleted or no longer forwards to the service.
+/// Selects another production rule if the current one was deleted or does not forward to the service.
 fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
     let groups = [group, advanced.alternate_target_group_arn()];
     // The ARN of a listener stands for its default rule.
@@ -80,13 +82,14 @@ fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
     }
 }
 
-/// A rule that forwards to any of `groups`, preferably to nothing else. The scheduler moves the other rules with it.
+/// Returns a rule that forwards to any of `groups`, preferably to no other group. The scheduler shifts the traffic of
+/// the other rules along with it.
 fn choose<'a>(rules: impl Iterator<Item = &'a Rule>, groups: &[&str]) -> Option<&'a Rule> {
     let candidates = rules.filter(|rule| groups.iter().any(|group| leads_to(rule, group)));
     candidates.min_by_key(|rule| targets(rule).any(|(group, weight)| weight > 0 && !groups.contains(&group)))
 }
 
-/// All rules of the load balancers that use a target group.
+/// Returns all rules of the load balancers that use a target group.
 async fn rules(session: &Session, group: &TargetGroup) -> Result<Vec<Rule>, Failure> {
     let mut rules = Vec::new();
     for arn in &group.load_balancer_arns {
@@ -109,7 +112,7 @@ fn leads_to(rule: &Rule, group: &str) -> bool {
     targets(rule).any(|(named, _)| named == group)
 }
 
-/// The same under another name.
+/// Returns the request that creates a copy of a target group, with the suffix `-b` in its name.
 fn twin(group: TargetGroup) -> CreateTargetGroupRequest {
     CreateTargetGroupRequest {
         name: Some(own_name(&format!("{}-b", group.target_group_name()))),

@@ -1,4 +1,4 @@
-//! `berth service rebalance`: running tasks move to where they would be placed now.
+//! `berth service rebalance`: moves running tasks to the instances that the scheduler would choose for them now.
 
 use berth_proto::scheduler::v1::RebalanceRequest;
 use clap::Args;

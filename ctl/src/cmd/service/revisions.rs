@@ -1,4 +1,4 @@
-//! `berth service revisions` and `berth service diff`: what a service was to run, and what changed in between.
+//! `berth service revisions` and `berth service diff`: list the revisions of a service, and compare two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::names::short;
 use crate::output::Ink;
 use crate::view::service_deployment as view;
 
-/// The most that the API describes at once.
+/// The maximum number of revisions in one `DescribeServiceRevisions` call.
 const AT_ONCE: usize = 20;
 
-/// Members that differ between any two revisions and say nothing.
+/// Fields that the diff ignores, because they differ between any two revisions.
 const NOISE: [&str; 5] = ["serviceRevisionArn", "createdAt", "taskDefinitionArn", "registeredAt", "revision"];
 
 /// Show the revisions of a service, newest first
@@ -48,7 +48,7 @@ pub(crate) struct Diff {
     to: Option<String>,
 }
 
-/// The revisions that the service deployments of a service refer to, newest first.
+/// Returns the revisions that a service's deployments refer to, newest first.
 async fn all(session: &Session, name: &str) -> Result<Vec<ServiceRevision>, Failure> {
     let request = ListServiceDeploymentsRequest {
         cluster: session.cluster(),
@@ -135,7 +135,7 @@ impl Diff {
     }
 }
 
-/// One member that differs.
+/// A field that differs between two service revisions.
 #[derive(Debug, PartialEq)]
 struct Change {
     path: String,
@@ -148,7 +148,7 @@ fn documents(changes: &[Change]) -> Vec<Value> {
     changes.iter().map(document).collect()
 }
 
-/// A revision with the task definition that it runs, member by member.
+/// Returns the fields of a service revision and of its task definition, keyed by path.
 async fn whole(session: &Session, revision: &ServiceRevision) -> Result<BTreeMap<String, Value>, Failure> {
     let mut members = BTreeMap::new();
     flatten("", &json(revision), &mut members);
@@ -166,7 +166,7 @@ fn json<M: Described>(message: &M) -> Value {
     to_value(message)
 }
 
-/// Every member by its path, such as `containerDefinitions[web].image`.
+/// Adds every leaf of `value` to `members`, keyed by a path such as `containerDefinitions[web].image`.
 fn flatten(path: &str, value: &Value, members: &mut BTreeMap<String, Value>) {
     match value {
         Value::Object(object) => {

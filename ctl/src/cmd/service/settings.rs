@@ -1,4 +1,4 @@
-//! What `create` and `update` have in common: the flags, and how they change a deployment configuration.
+//! The flags that `berth service create` and `update` share, and how they change a deployment configuration.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -12,7 +12,7 @@ use crate::cmd::task::Network;
 use crate::syntax;
 use crate::time::parse_duration;
 
-/// What a service runs, and how it is deployed
+/// The service settings that `create` and `update` share
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     /// The task definition: family (its newest revision), family:revision or ARN
@@ -71,18 +71,18 @@ pub(super) struct Settings {
     pub(super) file: Option<String>,
 }
 
-/// What happens when tasks keep failing.
+/// The deployment circuit breaker's reaction when tasks keep failing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum CircuitBreaker {
-    // Go on trying.
+    // Keep retrying the deployment.
     Off,
-    // Give the deployment up.
+    // Fail the deployment.
     On,
-    // Give it up and go back to the last one that worked.
+    // Fail the deployment, and roll back to the last successful one.
     Rollback,
 }
 
-/// How a new version gets its requests.
+/// A parsed `--strategy`: the deployment strategy, with the traffic share and bake time of a step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Strategy {
     kind: DeploymentStrategy,
@@ -126,7 +126,7 @@ fn rebalancing(text: &str) -> Result<AvailabilityZoneRebalancing, String> {
 // === impl Settings ===
 
 impl Settings {
-    /// True when the flags say anything about deployments.
+    /// Returns whether any flag changes the deployment configuration.
     pub(super) fn changes_deployment(&self) -> bool {
         self.minimum_healthy_percent.is_some()
             || self.maximum_percent.is_some()
@@ -136,12 +136,12 @@ impl Settings {
             || self.bake_time.is_some()
     }
 
-    /// Whether the flags ask for a strategy that moves requests between two target groups.
+    /// Returns whether the flags select a strategy that shifts traffic between two target groups.
     pub(super) fn moves_traffic(&self) -> bool {
         self.strategy.is_some_and(|strategy| strategy.kind != DeploymentStrategy::Rolling)
     }
 
-    /// The configuration with what the flags say; whatever they leave open stays.
+    /// Applies the flags to the deployment configuration `before`. Settings without a flag are unchanged.
     pub(super) fn deployment(
         &self,
         before: Option<DeploymentConfiguration>,

@@ -1,4 +1,4 @@
-//! `berth service update`.
+//! `berth service update`: updates a service from flags or a file.
 
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItemList, LoadBalancerList, PlacementConstraintList, PlacementStrategyList,
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::input;
 use crate::wait::WaitArgs;
 
-/// Change a service
+/// Update a service
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("change").required(true).multiple(true).args([
@@ -55,14 +55,14 @@ impl Update {
             None => UpdateServiceRequest::default(),
         };
         let name = api::service_name(&self.name);
-        // A file may name another cluster than the one in use.
+        // The request file may name a cluster other than the session's.
         let session = &session.in_cluster(request.cluster());
         let lacks_deployment =
             self.settings.changes_deployment() && request.deployment_configuration.is_none();
         let lacks_network = self.settings.network.is_given() && request.network_configuration.is_none();
         let lacks_pairs = self.settings.moves_traffic() && request.load_balancers.is_none();
         if lacks_deployment || lacks_network || lacks_pairs {
-            // The API takes whole configurations: what the flags leave open is what the service has.
+            // `UpdateService` replaces whole configurations, so start from the service's current values.
             let response = api::services(session, std::slice::from_ref(&name)).await?;
             let known = response.services.into_iter().next().unwrap_or_default();
             if lacks_deployment {
@@ -105,7 +105,7 @@ impl Update {
         if !settings.capacity_provider.is_empty() {
             let items = std::mem::take(&mut settings.capacity_provider);
             request.capacity_provider_strategy = Some(CapacityProviderStrategyItemList { items });
-            // ECS accepts another strategy only with a new deployment.
+            // ECS accepts a new capacity provider strategy only with a forced deployment.
             request.force_new_deployment = Some(true);
         }
         if !settings.placement_strategy.is_empty() {

@@ -1,4 +1,4 @@
-//! Launching tasks: `berth task run` and `berth task start`, and what `berth run` shares with them.
+//! `berth task run` and `berth task start`, and the options that `berth run` shares with them.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use crate::syntax;
 use crate::time::parse_duration;
 use crate::view;
 
-/// The most that one call runs.
+/// The maximum number of tasks in one `RunTask` call.
 const RUN_AT_ONCE: u32 = 10;
 
-/// What is different from the task definition
+/// Overrides of a container's environment and command
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Overrides {
     /// Environment variable as NAME=VALUE, or NAME to use the local value
@@ -37,7 +37,7 @@ pub(crate) struct Overrides {
     pub(crate) command: Vec<String>,
 }
 
-/// Waiting for a place
+/// The options that queue a task until there is capacity
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Queue {
     /// Queue the task if there is no capacity, instead of failing
@@ -51,7 +51,7 @@ pub(crate) struct Queue {
     queue_timeout: Option<Duration>,
 }
 
-/// Run tasks where there is room
+/// Run tasks on instances that the scheduler chooses
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -123,12 +123,12 @@ pub(crate) struct Start {
     network: Network,
 }
 
-/// A token that makes a repeated request the same request.
+/// Returns a random client token, which makes retries of a request idempotent.
 pub(crate) fn client_token() -> String {
     format!("{:032x}", Entropy::system().u128())
 }
 
-/// The container whose end is the task's: the first essential one.
+/// Returns the container that determines the task's result: the first essential one, or else the first one.
 pub(crate) fn main_container(definition: &TaskDefinition) -> Option<&ContainerDefinition> {
     let containers = &definition.container_definitions;
     containers.iter().find(|container| container.essential.unwrap_or(true)).or_else(|| containers.first())
@@ -137,7 +137,8 @@ pub(crate) fn main_container(definition: &TaskDefinition) -> Option<&ContainerDe
 // === impl Overrides ===
 
 impl Overrides {
-    /// The overrides as the API takes them; the task definition is asked for only when it matters.
+    /// Returns the overrides as a `TaskOverride`, or `None` if there are none. Fetches the task definition only if no
+    /// container is named.
     pub(crate) async fn message(
         self,
         session: &Session,
@@ -157,7 +158,7 @@ impl Overrides {
         Ok(Some(self.for_container(name)))
     }
 
-    /// The overrides of a container whose name is known.
+    /// Returns the overrides as a `TaskOverride` for the container `name`.
     pub(crate) fn for_container(self, name: String) -> TaskOverride {
         let container = ContainerOverride {
             name: Some(name),
@@ -172,7 +173,7 @@ impl Overrides {
 // === impl Queue ===
 
 impl Queue {
-    /// As the API takes it; nothing when it is not to wait.
+    /// Returns the queue options of the request, or `None` without `--queue`.
     pub(crate) fn message(&self) -> Option<QueueOptions> {
         let seconds = |wait: Duration| i32::try_from(wait.as_secs().max(1)).unwrap_or(i32::MAX);
         self.queue.then(|| QueueOptions {
@@ -247,7 +248,7 @@ impl Start {
     }
 }
 
-/// The failure for tasks that found no place, with what to do about it.
+/// Returns an error, with the reasons and a hint, if any task could not be placed.
 pub(crate) fn placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
     let Some(first) = unplaced.first() else {
         return Ok(());

@@ -1,9 +1,9 @@
-//! The network of tasks with addresses of their own, as flags.
+//! The flags that set the subnets and security groups of `awsvpc` tasks.
 
 use berth_proto::ecs::v1::{AwsVpcConfiguration, NetworkConfiguration};
 use clap::Args;
 
-/// What is meant when only groups are given: one subnet is as good as another.
+/// The subnet to use when only security groups are given, so that any subnet will do.
 const ANY_SUBNET: &str = "default";
 
 /// The network of tasks in network mode awsvpc
@@ -20,12 +20,12 @@ pub(crate) struct Network {
 // === impl Network ===
 
 impl Network {
-    /// Whether anything was given.
+    /// Returns whether a subnet or a security group was given.
     pub(crate) fn is_given(&self) -> bool {
         !(self.subnets.is_empty() && self.security_groups.is_empty())
     }
 
-    /// As the API takes it: what was before with what was given, or only that.
+    /// Applies the flags to the network configuration `before`. Settings without a flag are unchanged.
     pub(crate) fn over(&self, before: Option<NetworkConfiguration>) -> Option<NetworkConfiguration> {
         if !self.is_given() {
             return before;

@@ -1,4 +1,4 @@
-//! `berth task usage`: what the containers of a task use, and what they wait for.
+//! `berth task usage`: shows the resource usage of a task's containers, and the progress of its image pulls.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::time::parse_duration;
 use crate::view;
 
-/// What the containers of a task use; an hour of it is kept on the host
+/// Show a task's resource usage; the host retains one hour of samples
 #[derive(Debug, Args)]
 #[command(after_help = "\
 CPU is in CPU units (1024 per core). `-o json` shows every sample.
@@ -48,7 +48,7 @@ impl Usage {
     }
 }
 
-/// What a task uses, as its agent tells.
+/// Reads a task's resource usage from its agent.
 pub(crate) async fn of_task(
     session: &Session,
     task: &str,

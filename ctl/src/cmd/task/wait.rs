@@ -1,4 +1,4 @@
-//! `berth task wait`: until tasks run, or have stopped.
+//! `berth task wait`: waits until tasks are running or stopped.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::time::parse_duration;
 use crate::wait::POLL;
 
-/// Wait until tasks run, or have stopped
+/// Wait until tasks are running or stopped
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exits with 4 on timeout, and with 5 if a task stops while waiting for it to run.

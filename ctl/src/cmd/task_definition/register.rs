@@ -1,4 +1,4 @@
-//! `berth task-definition register`: a revision from a file, as AWS and its tools write them.
+//! `berth task-definition register`: registers a revision from a file in the format that AWS's tools write.
 
 use berth_proto::ecs::v1::{RegisterTaskDefinitionRequest, Tag};
 use clap::Args;
@@ -34,7 +34,8 @@ pub(crate) struct Register {
     tags: Vec<Tag>,
 }
 
-/// What the API adds to a registered task definition, and does not take back.
+/// The read-only fields that the API adds to a registered task definition. `RegisterTaskDefinition` does not accept
+/// them.
 const MADE_BY_THE_API: &[&str] = &[
     "taskDefinitionArn",
     "revision",
@@ -61,7 +62,7 @@ impl Register {
         super::show(context, &response, response.task_definition.as_slice())
     }
 
-    /// Applies the flags to what the file says.
+    /// Applies the flags to the request that was read from the file.
     fn change(self, request: &mut RegisterTaskDefinitionRequest) -> Result<(), Failure> {
         for (name, image) in self.images {
             let container =
@@ -86,7 +87,8 @@ impl Register {
     }
 }
 
-/// The document without what only a registered task definition has, and the members that were left out.
+/// Converts the output of `describe` to a document that can be registered. Also returns the names of the read-only
+/// fields that it removed.
 pub(crate) fn registrable(document: Value) -> (Value, Vec<&'static str>) {
     let mut members = match document {
         Value::Object(members) => members,

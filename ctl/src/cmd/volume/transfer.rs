@@ -15,7 +15,7 @@ use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _, from_status};
 use crate::progress::Progress;
 
-/// Shows how much has been copied, once a second.
+/// A progress display of the bytes copied, updated once a second.
 struct Meter {
     progress: Progress,
     bytes: u64,
@@ -55,7 +55,7 @@ pub(super) async fn backup(
     context.output.document(&report, || vec![path.clone()], text)
 }
 
-/// Uploads a backup. The file is verified first, so that a damaged one stops no task.
+/// Uploads a volume backup. The file is verified first, so that no task is stopped for a damaged file.
 pub(super) async fn restore(
     context: &Context,
     session: &Session,
@@ -75,7 +75,7 @@ pub(super) async fn restore(
             let mut data = vec![0; CHUNK_BYTES];
             let read = archive.read(&mut data).or_usage(reading)?;
             data.truncate(read);
-            // If the controller stops reading, its response says why.
+            // If the controller stops reading, its response contains the error.
             if read == 0
                 || sender.send(pb::RestoreVolumeRequest { data, ..Default::default() }).await.is_err()
             {
@@ -106,7 +106,7 @@ async fn or_cancel<T>(
     transfer: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::select! {
-        // Not cancel-safe, and need not be: either ends the command.
+        // The transfer is not cancel-safe, but either branch ends the command.
         ended = transfer => return ended,
         Ok(()) = tokio::signal::ctrl_c() => {}
     }

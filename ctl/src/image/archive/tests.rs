@@ -1,4 +1,4 @@
-//! Archives in the formats of Docker's image stores, and damaged ones.
+//! Tests with archives in the formats of Docker's image stores, and with damaged archives.
 
 use std::io::Cursor;
 
@@ -9,7 +9,7 @@ use super::*;
 
 const GZIP: &[u8] = b"\x1f\x8b\x08 compressed";
 
-/// A content that starts with `->` is the target of a symbolic link.
+/// Builds a tar archive. A file whose content starts with `->` becomes a symbolic link to the rest of the content.
 fn tar(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (path, content) in files {
@@ -44,7 +44,8 @@ fn legacy(layers: &[Vec<u8>]) -> Vec<(String, Vec<u8>)> {
     files
 }
 
-/// As the containerd image store writes it: a nested index, an attestation, and platforms that were not pulled.
+/// Returns the files of an OCI layout as the containerd image store writes it: with a nested index, an attestation, and
+/// platforms that were not pulled.
 fn layout(architectures: &[&str]) -> Vec<(String, Vec<u8>)> {
     let digest = |name: &str| json!({"digest": format!("sha256:{name}")});
     let mut files = vec![("blobs/sha256/layer".to_owned(), GZIP.to_vec())];

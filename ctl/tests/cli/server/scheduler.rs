@@ -1,4 +1,4 @@
-//! What the scripted server says of placement, drains, moves and deployments.
+//! The mock server's responses for placement explanations, drains, rebalancing and service deployments.
 
 use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
 use berth_proto::ecs::v1::*;
@@ -12,13 +12,13 @@ use tonic::{Request, Response, Status};
 
 use super::Server;
 
-/// The answers, each given whenever it is asked for.
+/// Fixed responses to the scheduling calls. Each is returned every time it is requested.
 #[derive(Clone, Default)]
 pub(crate) struct Answers {
     pub(crate) explained: ExplainResponse,
     pub(crate) drains: Vec<Drain>,
     pub(crate) rebalance: RebalanceResponse,
-    /// The deployments of the only service, newest first.
+    /// The deployments of the mock server's only service, newest first.
     pub(crate) deployments: Vec<ServiceDeployment>,
 }
 

@@ -9,7 +9,7 @@ use super::super::manifest::Buildable;
 use super::{Scope, entries, items, service_name, text};
 use crate::image::{Architecture, Build, Dockerfile};
 
-/// Keys that become a flag for each of their values.
+/// The `build` keys that map to a `docker build` flag, which is repeated for each value.
 const FLAGS: [(&str, &str); 13] = [
     ("additional_contexts", "--build-context"),
     ("args", "--build-arg"),
@@ -37,7 +37,7 @@ const OTHER_KEYS: [&str; 8] = [
 ];
 const NO_EFFECT: &[&str] = &["isolation", "provenance", "sbom", "tags"];
 
-/// What the service builds, if anything.
+/// Returns the image that the service builds, if any.
 pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
     let (service, value) = (scope.value, &scope.value["build"]);
     let has_image = !service["image"].is_null();
@@ -73,7 +73,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
             Dockerfile::Path(if build.is_remote() { PathBuf::from(path) } else { build.context.join(path) });
     }
     secrets(scope, &mut build);
-    // As in Compose, a service that only names the same `image` runs what this one builds.
+    // As in Compose, another service that names the same `image` runs the image that this service builds.
     let runs_it = |(key, other): &(&str, &Value)| {
         *key == scope.key
             || (has_image && other["image"] == service["image"] && other["build"].is_null() && !pulls(other))
@@ -88,7 +88,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
     })
 }
 
-/// Whether the service asks for the image of an outside registry.
+/// Returns whether the service's `pull_policy` requires pulling the image from an outside registry.
 fn pulls(service: &Value) -> bool {
     !matches!(service["pull_policy"].as_str(), None | Some("build" | "missing" | "never"))
 }
@@ -103,7 +103,7 @@ fn architectures(scope: &mut Scope<'_>) -> Vec<Architecture> {
             )),
         }
     }
-    // The tasks run only on the service's `platform`, so no other is needed.
+    // If the service sets `platform`, its tasks run only there, so build no other architecture.
     let Ok(own) = Architecture::parse(&text(&scope.value["platform"])) else {
         return all.into_iter().collect();
     };
@@ -129,7 +129,7 @@ fn flags(scope: &mut Scope<'_>) -> Vec<String> {
     if value["privileged"] == true {
         flags.push("--allow=security.insecure".to_owned());
     }
-    // Older builders accept only a colon.
+    // Write `extra_hosts` as `HOST:ADDRESS`, because older Docker builders accept only a colon as the separator.
     flags.extend(
         items(&value["extra_hosts"])
             .iter()
@@ -149,7 +149,8 @@ fn pair(scope: &mut Scope<'_>, key: &str, name: &str, given: &Value) -> String {
     if given.is_null() { name.to_owned() } else { format!("{name}={}", text(given)) }
 }
 
-/// Values reach Docker through its environment, because a command line is visible to other users.
+/// Adds the build secrets. Their values reach Docker through its environment, because a command line is visible to
+/// other users.
 fn secrets(scope: &mut Scope<'_>, build: &mut Build) {
     for mount in items(&scope.value["build"]["secrets"]) {
         scope.keys("build.secrets.", mount, &["source", "target"], &["uid", "gid", "mode"]);
@@ -172,7 +173,7 @@ fn secrets(scope: &mut Scope<'_>, build: &mut Build) {
     }
 }
 
-/// Docker reads `--secret` as a line of CSV.
+/// Quotes a CSV field if necessary, because Docker parses `--secret` as a line of CSV.
 fn csv(field: &str) -> String {
     if field.contains([',', '"']) { format!("\"{}\"", field.replace('"', "\"\"")) } else { field.to_owned() }
 }

@@ -1,7 +1,7 @@
 //! Maps the container settings of a Compose service to a task definition.
 //!
-//! Each key is applied, reported as having no effect, or rejected. ECS members are used where they can express a setting,
-//! and `dockerOptions` otherwise. Networks, ports and volumes are added by the caller.
+//! Each key is applied, reported as having no effect, or rejected. ECS fields are used where they can express a
+//! setting, and `dockerOptions` otherwise. Networks, ports and volumes are added by the caller.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as ecs;
@@ -118,10 +118,10 @@ const UNSUPPORTED: [(&[&str], &str); 6] = [
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS \
                        TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ";
 
-/// The limit of RegisterTaskDefinition, checked here so that `--dry-run` reports it.
+/// The size limit of `RegisterTaskDefinition`, checked here so that `--dry-run` reports it.
 const DEFINITION_BYTES: usize = 65_536;
 
-/// What the user is told. Any error rejects the project.
+/// The errors and notes to show to the user. Any error rejects the project.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) errors: Vec<String>,
@@ -167,7 +167,7 @@ fn command(mapping: &mut Mapping<'_>) {
     container.command = strings(&service["command"]);
     container.entry_point = strings(&service["entrypoint"]);
     if service["entrypoint"].as_array().is_some_and(Vec::is_empty) {
-        // Docker reads [""] as "no entry point", but then drops the image's command too.
+        // Docker reads [""] as "no entry point", but then drops the image's default command too.
         container.entry_point = vec![String::new()];
         mapping.docker.clear_entry_point = container.command.is_empty().then_some(true);
     }
@@ -207,7 +207,7 @@ fn environment(mapping: &mut Mapping<'_>) {
 
 fn stopping(mapping: &mut Mapping<'_>) {
     if let Ok(period) = load::duration(text(&mapping.service["stop_grace_period"])) {
-        // In ECS, 0 means the agent's default.
+        // Use at least 1 second, because in ECS a stop timeout of 0 means the agent's default.
         mapping.container.stop_timeout = Some(i32::try_from(period.as_secs()).unwrap_or(i32::MAX).max(1));
         if period.as_secs() == 0 {
             mapping.note("stop_grace_period", "is raised to the minimum of 1s");

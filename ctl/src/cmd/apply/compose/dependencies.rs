@@ -1,4 +1,4 @@
-//! `depends_on`: the order of services and the conditions between them.
+//! Maps Compose's `depends_on`: the start order of services and the conditions between them.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use super::{Scope, entries, service_name, text};
 
 const COMPLETED: &str = "service_completed_successfully";
 
-/// The keys of the services, each after its dependencies. Services of one depth are adjacent, so they start together.
+/// Returns the service keys in dependency order. Services at the same depth are adjacent, so they start together.
 pub(super) fn order<'a>(scope: &mut Scope<'a>) -> Vec<&'a str> {
     let services = scope.services();
     let (mut ordered, mut left): (Vec<&str>, Vec<&str>) =
@@ -53,7 +53,7 @@ pub(super) fn of(scope: &mut Scope<'_>) -> Vec<Dependency> {
     all
 }
 
-/// Whether another service waits for this one to exit.
+/// Returns whether another service waits for the service `key` to complete.
 pub(super) fn must_complete(services: &Value, key: &str) -> bool {
     entries(services).any(|(_, other)| other["depends_on"][key]["condition"] == COMPLETED)
 }

@@ -1,4 +1,4 @@
-//! `deploy`, `scale` and `restart`: how many tasks run, where, and what happens when one exits.
+//! Maps Compose's `deploy`, `scale` and `restart`: how many tasks run, where, and what happens when one exits.
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
@@ -7,16 +7,17 @@ use super::super::manifest::Wanted;
 use super::dependencies::must_complete;
 use super::{Scope, entries, items, text};
 
-/// Compose never replaces an unhealthy container, so files give no hint of how long a start may take.
+/// The health check grace period of Compose services. It is long because Compose never replaces an unhealthy container,
+/// so files give no hint of how long startup may take.
 const GRACE_PERIOD_S: i32 = 3_600;
-/// Source: ECS quotas, "Tasks per service".
+/// The maximum number of replicas. Source: ECS quotas, "Tasks per service".
 const REPLICAS: i32 = 5_000;
 
 pub(super) fn is_global(service: &Value) -> bool {
     service["deploy"]["mode"] == "global"
 }
 
-/// None if the number is invalid.
+/// Returns a service's replica count, which defaults to 1, or `None` if the count is invalid.
 pub(super) fn replicas(service: &Value) -> Option<i32> {
     let given = service["deploy"].get("replicas").or_else(|| service.get("scale"));
     given.map_or(Some(1), |count| text(count).parse().ok()).filter(|count| (0..=REPLICAS).contains(count))
@@ -42,7 +43,8 @@ pub(super) fn map(scope: &mut Scope<'_>, wanted: &mut Wanted) {
     request.deployment_configuration = update(scope, wanted.is_one_shot);
 }
 
-/// Names the services that Compose would leave stopped and that may well be jobs.
+/// Adds a note that lists the services without `restart` that may be jobs. Berth restarts them when they exit, whereas
+/// Compose would leave them stopped.
 pub(super) fn note_default_restart(scope: &mut Scope<'_>) {
     let services = scope.services();
     let unset = entries(services)

@@ -34,35 +34,35 @@ pub(crate) use units::duration;
 
 type Variables = BTreeMap<String, String>;
 
-/// What the command line says about the project.
+/// The command-line options that select a Compose project.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
-    /// In merge order; `-` stands for `stdin`. If empty, the files are searched for as Compose does.
+    /// The Compose files in merge order; `-` stands for `stdin`. If empty, the files are searched for as Compose does.
     pub(crate) files: Vec<PathBuf>,
     pub(crate) name: Option<String>,
     pub(crate) profiles: Vec<String>,
-    /// Read instead of `.env`.
+    /// The environment files to read instead of `.env`.
     pub(crate) env_files: Vec<PathBuf>,
     pub(crate) stdin: Option<String>,
 }
 
-/// A loaded project.
+/// A loaded Compose project.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Project {
-    /// As Compose normalizes it.
+    /// The project name, normalised as Compose does it.
     pub(crate) name: String,
-    /// Before it was normalized.
+    /// The project name before normalisation.
     pub(crate) given_name: String,
     pub(crate) folder: PathBuf,
     pub(crate) model: Value,
-    /// The environment, over the variables of `.env`.
+    /// The variables for interpolation. The process environment overrides `.env`.
     pub(crate) variables: Variables,
     pub(crate) warnings: Vec<String>,
     /// Services that were left out because none of their profiles is active.
     pub(crate) disabled: Vec<String>,
 }
 
-/// Everything that the loader takes from the machine.
+/// The loader's access to the local machine: the current directory, environment variables and files.
 pub(crate) struct Host<'a> {
     pub(crate) current_folder: PathBuf,
     pub(crate) environment: Variables,
@@ -85,12 +85,12 @@ pub(crate) fn load_from(options: &Options, host: &Host<'_>) -> Result<Project, V
     let loaded = project(options, &mut reader);
     match reader.record("", loaded) {
         Some(project) if reader.errors.is_empty() => Ok(Project { warnings: reader.warnings, ..project }),
-        // An unset variable is often the cause of an error.
+        // Include the warnings, because an unset variable is often the cause of an error.
         _ => Err(reader.errors.into_iter().chain(reader.warnings).collect()),
     }
 }
 
-/// Whether the text is a Compose file. In a manifest of AWS requests, `services` is a list.
+/// Returns whether `text` is a Compose file, as opposed to a manifest of AWS requests, in which `services` is a list.
 pub(crate) fn is_compose(text: &str) -> bool {
     let is_project = |document: &yaml::Document| {
         document.value["services"].is_object() || document.value["include"].is_array()
@@ -98,7 +98,7 @@ pub(crate) fn is_compose(text: &str) -> bool {
     yaml::parse(text, &mut limits::Budget::default()).is_ok_and(|documents| documents.iter().any(is_project))
 }
 
-/// The first YAML document of a text, with every scalar but null as a string.
+/// Parses the first YAML document of `text`, reading every scalar except null as a string.
 pub(crate) fn parse_as_text(text: &str) -> Result<Value, String> {
     let documents = yaml::parse_with(text, yaml::Scalars::Text, &mut limits::Budget::default())?;
     Ok(documents.into_iter().next().unwrap_or_default().value)
@@ -117,7 +117,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 // === impl Project ===
 
 impl Project {
-    /// The model with `$` escaped, so that it can be read again as a Compose file.
+    /// Returns the model with `$` escaped, so that it can be read again as a Compose file.
     pub(crate) fn printable(&self) -> Value {
         escaped(&self.model)
     }
@@ -151,7 +151,8 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
     finish::services(&mut model, &folder, &variables, reader);
     finish::resources(&mut model, reader);
     convert::omit_defaults(&mut model, &schema::PROJECT);
-    // An invalid value was dropped, which would only cause further errors here.
+    // Skip the consistency check after an error: the invalid value was dropped, which would only cause follow-up
+    // errors.
     if reader.errors.is_empty() {
         check::project(&model, &disabled, reader);
     }

@@ -1,4 +1,5 @@
-//! `networks`, `network_mode` and `links`: a security group for each network, and the names of a service in it.
+//! Maps Compose's `networks`, `network_mode` and `links`: each network becomes a security group, in which services have
+//! DNS aliases.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use berth_proto::ecs::v1 as ecs;
 use super::super::manifest::Network;
 use super::{Scope, entries, items, text};
 
-/// Source: ECS API, `AwsVpcConfiguration.securityGroups`.
+/// The maximum number of networks of a service, each of which is a security group. Source: ECS API,
+/// `AwsVpcConfiguration.securityGroups`.
 const NETWORKS_PER_SERVICE: usize = 5;
 
 /// Maps a top-level network.
@@ -19,7 +21,7 @@ pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
     if !["", "bridge", "overlay"].contains(&driver.as_str()) {
         scope.error(format!("the driver {driver} is not supported"));
     }
-    // These promise protection, so ignoring them is not safe.
+    // These driver options restrict or protect traffic, so it is not safe to ignore them.
     for (option, _) in entries(&given["driver_opts"]) {
         if ["encrypted", "enable_icc", "host_binding_ipv4"].iter().any(|end| option.ends_with(end)) {
             scope.error(format!("`driver_opts.{option}` is not supported"));
@@ -33,7 +35,7 @@ pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
     scope.target.has_task_network.then_some(network)
 }
 
-/// Puts a service on its networks, and returns its network mode.
+/// Attaches a service to its networks, and returns its network mode.
 pub(super) fn attach(
     scope: &mut Scope<'_>,
     request: &mut ecs::CreateServiceRequest,
@@ -91,7 +93,7 @@ fn group(scope: &Scope<'_>, key: &str) -> String {
     format!("compose/{}/{}", scope.target.cluster, text(&scope.project.model["networks"][key]["name"]))
 }
 
-/// The names that Docker would resolve to the service's containers.
+/// Returns the service's aliases on one network: the names that Docker would resolve to its containers.
 fn aliases(scope: &mut Scope<'_>, group: String, given: &[serde_json::Value]) -> ecs::NetworkAliases {
     let (key, service) = (scope.key, scope.value);
     let mut names: BTreeSet<String> =

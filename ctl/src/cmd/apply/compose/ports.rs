@@ -1,4 +1,4 @@
-//! `ports` and `expose`: port mappings, and the ports that load balancers publish.
+//! Maps Compose's `ports` and `expose` to port mappings, and to the ports that load balancers publish.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,12 +9,13 @@ use serde_json::Value;
 use super::super::manifest::{Exposed, Transport, Wanted, checksum};
 use super::{Scope, items, text};
 
-/// The controller's limit on target groups of a service with network aliases.
+/// The maximum number of published ports, which is the controller's limit on the target groups of a service with
+/// network aliases.
 const PUBLISHED: usize = 250;
-/// Where a port is published when the file names none: below the ephemeral ports of Linux.
+/// The range from which a published port is chosen when the file specifies none. It is below Linux's ephemeral ports.
 const CHOSEN: std::ops::Range<u16> = 20_000..32_000;
 
-/// `others` are the services mapped so far.
+/// Maps a service's `ports` and `expose`. `others` are the services mapped so far.
 pub(super) fn map(
     scope: &mut Scope<'_>,
     mode: ecs::NetworkMode,
@@ -29,7 +30,7 @@ pub(super) fn map(
     }
     let (mut mapped, mut published) = (BTreeSet::new(), Vec::<Exposed>::new());
     let others: Vec<&Exposed> = others.iter().flat_map(|other| &other.exposed).collect();
-    // Finding a free port searches all others, so this must end as soon as the limit is passed.
+    // Finding a free port scans all other ports, so stop as soon as the limit is exceeded.
     for one in given {
         if published.len() > PUBLISHED {
             break;
@@ -61,7 +62,8 @@ pub(super) fn map(
             "more than {PUBLISHED} published ports are not supported: use `network_mode: host`"
         ));
     }
-    // Every port is reachable from the service's networks. In bridge mode a mapping would also open it to the outside.
+    // Map `expose` only in `awsvpc` mode. Every port is reachable from the service's networks anyway, and in bridge
+    // mode a mapping would also open it to the outside.
     for one in items(&scope.value["expose"]).iter().filter(|_| mode == ecs::NetworkMode::Awsvpc).map(text) {
         let (port, protocol) = one.split_once('/').unwrap_or((&one, "tcp"));
         mapped.extend(number(port).ok().map(|port| (port, protocol == "udp")));
@@ -121,7 +123,8 @@ fn collides(one: &Exposed, other: &Exposed) -> bool {
     one.at == other.at && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|it| theirs.contains(it)))
 }
 
-/// A published port has one listener, for all its protocols and addresses.
+/// Adds a published port, merging it with an existing entry for the same port: one listener serves all protocols and
+/// addresses.
 fn merge(published: &mut Vec<Exposed>, new: Exposed) -> Result<(), String> {
     let Some(known) = published.iter_mut().find(|known| known.at == new.at) else {
         published.push(new);

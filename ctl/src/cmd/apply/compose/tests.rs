@@ -1,4 +1,4 @@
-//! The mapping of Compose files to services.
+//! Tests of mapping Compose files to ECS services.
 
 use super::super::manifest::{Condition, Transport};
 use super::*;
@@ -16,7 +16,7 @@ fn mapped(yaml: &str) -> Manifest {
     read_for(yaml, &Target::new("shop")).unwrap()
 }
 
-/// For each container path: the volume in the definition, and the persistent volume.
+/// Returns a task definition's mounts: for each container path, the volume's name and its persistent volume, if any.
 fn mounts(manifest: &Manifest, index: usize) -> Vec<(&str, Option<&str>)> {
     let container = &manifest.definitions[index].container_definitions[0];
     let persistent = |name| container.docker_labels.get(&format!("berth.volume.{name}")).map(String::as_str);

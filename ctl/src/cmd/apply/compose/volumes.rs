@@ -1,4 +1,5 @@
-//! `volumes` and `volumes_from`: the mounts of a container, and which of them are persistent volumes that tie it to a host.
+//! Maps Compose's `volumes` and `volumes_from` to a container's mounts, and decides which are persistent volumes that
+//! bind the task to a host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,9 +13,10 @@ use super::{Scope, entries, items, text};
 
 /// The prefix of the label that makes a volume of a task definition persistent.
 const PERSISTENT: &str = "berth.volume.";
-/// The label that lists the project's volumes with bare names. Every service has it, so it outlives any one mount.
+/// The label that lists the volumes whose names lack the project prefix. Every service has the label, so it outlives
+/// any single mount.
 const BARE: &str = "berth-compose.bare-volumes";
-/// Every host has its own; they hold no application data.
+/// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
 const SYSTEM_PATHS: [&str; 13] = [
     "/dev",
     "/etc/hosts",
@@ -38,7 +40,7 @@ struct Mount<'a> {
     is_read_only: bool,
 }
 
-/// The keys of volumes that a deployed task definition knows under their bare names.
+/// Returns the keys of the volumes that a deployed task definition names without the project prefix.
 pub(in crate::cmd::apply) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
     match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE)) {
         Some(keys) => keys.split_whitespace().map(str::to_owned).collect(),
@@ -119,7 +121,7 @@ fn check_mounts(scope: &mut Scope<'_>) {
     }
 }
 
-/// The mounts of a service by container path, with those of `volumes_from`.
+/// Returns the mounts of a service, keyed by container path, including mounts inherited through `volumes_from`.
 fn mounts<'a>(
     services: &'a Value,
     key: &'a str,
@@ -144,7 +146,7 @@ fn mounts<'a>(
     all
 }
 
-/// A host path is persistent when any service writes to it.
+/// Maps a bind mount to an ECS volume. The host path is a persistent volume if any service writes to it.
 fn bind(services: &Value, source: &str) -> (ecs::Volume, Option<String>) {
     let path: std::path::PathBuf = Path::new(source).components().collect();
     let last: String = path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect();
@@ -202,7 +204,8 @@ fn shared(name: String, given: &Value) -> ecs::Volume {
     ecs::Volume { name: Some(name), docker_volume_configuration: Some(docker), ..Default::default() }
 }
 
-/// A name that ECS accepts, and that no other name maps to.
+/// Converts a volume name to one that ECS accepts. A changed name gets a checksum suffix, so that different names do
+/// not collide.
 fn docker_name(name: &str) -> String {
     if plain(name) == name { name.to_owned() } else { format!("{}-{}", plain(name), &checksum(name)[..8]) }
 }

@@ -14,17 +14,18 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::wait::POLL;
 
-/// The output that identifies what was deployed. A rollback restores it with the rest of the template.
+/// The name of the stack output that holds a checksum of the deployed template. A rollback restores it with the rest of
+/// the template.
 const CHECKSUM: &str = "Checksum";
 
-/// A stack as it should be.
+/// The desired state of a CloudFormation stack.
 pub(super) struct Wanted {
     pub(super) name: String,
     pub(super) template: Value,
     pub(super) tags: Vec<(&'static str, String)>,
 }
 
-/// Makes calls until one deadline.
+/// A client for stack operations, all of which share one deadline.
 pub(super) struct Stacks<'a> {
     context: &'a Context,
     session: Session,
@@ -39,7 +40,7 @@ pub(super) fn tag<'a>(stack: &'a pb::Stack, key: &str) -> Option<&'a str> {
     stack.tags.iter().find(|tag| tag.key() == key).map(pb::Tag::value)
 }
 
-/// Whether its creation failed, so that it has to be deleted before another attempt.
+/// Returns whether the stack's creation failed, so that it must be deleted before another attempt.
 pub(super) fn was_never_created(stack: &pb::Stack) -> bool {
     matches!(
         stack.stack_status(),
@@ -54,7 +55,8 @@ pub(super) fn is_busy(stack: &pb::Stack) -> bool {
 // === impl Wanted ===
 
 impl Wanted {
-    /// `beside` is what is deployed with the stack, and should count as a change of it.
+    /// Creates the desired stack, with a checksum output. `beside` describes settings that are deployed outside the
+    /// template, and is included so that changing them counts as a change.
     pub(super) fn new(
         name: String,
         mut template: Value,
@@ -65,7 +67,8 @@ impl Wanted {
         Self { name, template, tags }
     }
 
-    /// What has to happen. A stack of that name with other tags belongs to something else.
+    /// Returns the change that the existing stack `known` needs. Returns an error if its tags show that it belongs to
+    /// another owner.
     pub(super) fn compare(&self, known: Option<&pb::Stack>) -> Result<Kind, Failure> {
         let Some(known) = known else { return Ok(Kind::New) };
         if self.tags.iter().any(|(key, value)| tag(known, key) != Some(value)) {
@@ -88,7 +91,7 @@ impl<'a> Stacks<'a> {
         Self { context, session: session.patient(), deadline: Instant::now() + timeout }
     }
 
-    /// The stacks of the region, by name.
+    /// Returns all stacks of the region, keyed by name.
     pub(super) async fn all(&self) -> Result<BTreeMap<String, pb::Stack>, Failure> {
         let (mut all, mut request) = (BTreeMap::new(), pb::DescribeStacksRequest::default());
         loop {
@@ -101,7 +104,7 @@ impl<'a> Stacks<'a> {
         }
     }
 
-    /// Starts the creation or the update, and returns the stack's id.
+    /// Starts creating or updating a stack, and returns its id.
     pub(super) async fn start(
         &self,
         wanted: &Wanted,
@@ -157,7 +160,7 @@ impl<'a> Stacks<'a> {
         Ok(id.unwrap_or_default())
     }
 
-    /// Waits for a creation or an update to succeed.
+    /// Waits for a stack's creation or update to succeed.
     pub(super) async fn finish(&self, id: &str) -> Result<pb::Stack, Failure> {
         let stack = self.settle(id).await?;
         self.expect(stack, &["CREATE_COMPLETE", "UPDATE_COMPLETE"]).await
@@ -172,7 +175,7 @@ impl<'a> Stacks<'a> {
         self.expect(stack, &["DELETE_COMPLETE"]).await.map(drop)
     }
 
-    /// Waits until no operation is in progress.
+    /// Waits until the stack has no operation in progress.
     pub(super) async fn settle(&self, id: &str) -> Result<pb::Stack, Failure> {
         let mut progress = None;
         loop {
@@ -194,7 +197,8 @@ impl<'a> Stacks<'a> {
         }
     }
 
-    /// The failure names the first resource that failed in the newest operation.
+    /// Checks that the stack has one of `statuses`. Otherwise, the error names the first resource that failed in the
+    /// latest operation.
     async fn expect(&self, stack: pb::Stack, statuses: &[&str]) -> Result<pb::Stack, Failure> {
         if statuses.contains(&stack.stack_status()) {
             return Ok(stack);

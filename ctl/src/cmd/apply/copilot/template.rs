@@ -30,29 +30,30 @@ pub(crate) const APPLICATION_TAG: &str = "copilot-application";
 pub(crate) const ENVIRONMENT_TAG: &str = "copilot-environment";
 pub(crate) const SERVICE_TAG: &str = "copilot-service";
 
-/// Leaves room for the other two names in a stack's name.
+/// The maximum length of an application, environment or workload name. A stack's name must fit all three.
 const NAME_LENGTH: usize = 40;
 
-/// Where workloads are deployed, and what their manifests may read.
+/// The Copilot application and environment to deploy to, and the variables and files that manifests may read.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) application: &'a str,
     pub(crate) environment: &'a str,
-    /// The values of `${NAME}`.
+    /// The variables for `${NAME}` substitution.
     pub(crate) variables: &'a BTreeMap<String, String>,
     /// Reads a file by its path from the root of the workspace.
     pub(crate) read: &'a dyn Fn(&str) -> Result<String, String>,
 }
 
-/// A service or a job.
+/// A Copilot service or job, with its CloudFormation template.
 #[derive(Debug, Default)]
 pub(crate) struct Workload {
     pub(crate) name: String,
     pub(crate) template: Value,
     pub(crate) builds: Vec<Build>,
-    /// The environment's load balancer that it uses.
+    /// Which of the environment's two load balancers the workload uses, if any.
     pub(crate) side: Option<Side>,
-    /// Parameters that each need a free rule priority, and the first priority of their band.
+    /// The stack parameters that each need a free listener rule priority, with the first priority of the range to
+    /// choose from.
     pub(crate) priorities: Vec<(String, u32)>,
     /// With auto scaling, the bounds of the parameter `DesiredCount`.
     pub(crate) range: Option<(i64, i64)>,
@@ -60,7 +61,7 @@ pub(crate) struct Workload {
     pub(crate) notes: Vec<String>,
 }
 
-/// An image to build. Paths start at the root of the workspace.
+/// An image to build. Paths are relative to the root of the workspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Build {
     pub(crate) container: String,
@@ -77,7 +78,7 @@ enum Kind {
     Job,
 }
 
-/// A workload's stack while it is being written.
+/// A workload's CloudFormation template under construction.
 struct Draft<'a> {
     target: Target<'a>,
     environment: &'a Environment,
@@ -88,18 +89,18 @@ struct Draft<'a> {
     outputs: Map<String, Value>,
     /// The exposed ports, with their containers and protocols.
     ports: BTreeSet<(String, i64, String)>,
-    /// What the execution role may read, by action.
+    /// The resources that the execution role may read, each with the IAM action that reads it.
     readable: Vec<(&'static str, Value)>,
 }
 
-/// Whether the text is the manifest of a Copilot workload.
+/// Returns whether `text` is the manifest of a Copilot workload.
 pub(crate) fn is_manifest(text: &str) -> bool {
     let has_type =
         |kind: &str| kind.ends_with(" Service") || ["Scheduled Job", "Static Site"].contains(&kind);
     document::parse(text).is_ok_and(|document| document["type"].as_str().is_some_and(has_type))
 }
 
-/// The application that a `.workspace` file names.
+/// Returns the application name in a `.workspace` file.
 pub(crate) fn application(text: &str) -> Result<String, String> {
     let name = document::parse(text)?["application"].as_str().map(str::to_owned);
     name.ok_or_else(|| "`application` is missing".to_owned())
@@ -167,22 +168,22 @@ pub(crate) fn workload(
 // === impl Target ===
 
 impl Target<'_> {
-    /// The name of the environment's stack, and of its cluster.
+    /// Returns the name of the environment's stack, which is also the name of its cluster.
     pub(crate) fn stack(&self) -> String {
         format!("{}-{}", self.application, self.environment)
     }
 
-    /// The Cloud Map namespace.
+    /// Returns the name of the environment's Cloud Map namespace.
     fn namespace(&self) -> String {
         format!("{}.{}.local", self.environment, self.application)
     }
 
-    /// The zone of the names on the internal load balancer.
+    /// Returns the DNS zone of the host names on the internal load balancer.
     fn internal_zone(&self) -> String {
         format!("{}.{}.internal", self.environment, self.application)
     }
 
-    /// An export of the environment's stack.
+    /// Returns an `Fn::ImportValue` for an export of the environment's stack.
     fn import(&self, name: &str) -> Value {
         json!({"Fn::ImportValue": format!("{}-{name}", self.stack())})
     }
@@ -191,7 +192,7 @@ impl Target<'_> {
 // === impl Workload ===
 
 impl Workload {
-    /// Gives a container its built image. `architecture` is as ECS spells it.
+    /// Sets a container's image to the built image `uri`. `architecture` uses ECS's spelling.
     pub(crate) fn set_image(&mut self, container: &str, uri: &str, architecture: Option<&str>) {
         let definition = &mut self.template["Resources"]["TaskDefinition"]["Properties"];
         let containers = definition["ContainerDefinitions"].as_array_mut().into_iter().flatten();
@@ -204,7 +205,7 @@ impl Workload {
         }
     }
 
-    /// The architecture of its `platform`, as ECS spells it.
+    /// Returns the CPU architecture of the workload's `platform`, in ECS's spelling.
     pub(crate) fn architecture(&self) -> Option<&str> {
         self.template["Resources"]["TaskDefinition"]["Properties"]["RuntimePlatform"]["CpuArchitecture"]
             .as_str()
@@ -222,12 +223,12 @@ impl Draft<'_> {
         self.outputs.insert(name.to_owned(), json!({"Value": value}));
     }
 
-    /// `APPLICATION-ENVIRONMENT-NAME`.
+    /// Returns the workload's full name, `APPLICATION-ENVIRONMENT-NAME`.
     fn full_name(&self) -> String {
         format!("{}-{}", self.target.stack(), self.workload.name)
     }
 
-    /// The subnets and security groups of its tasks.
+    /// Returns the subnets and security groups of the workload's tasks.
     fn network(&self, manifest: &Node<'_>) -> (Vec<String>, Vec<Value>) {
         let vpc = manifest.get("network").get("vpc");
         let placement = vpc.get("placement");
@@ -301,12 +302,12 @@ fn attribute(id: &str, name: &str) -> Value {
     json!({"Fn::GetAtt": [id, name]})
 }
 
-/// Concatenates. Unlike `Fn::Sub`, it gives no meaning to any character of the parts.
+/// Returns an `Fn::Join` that concatenates `parts`. Unlike `Fn::Sub`, it treats no character as special.
 fn join(parts: &[Value]) -> Value {
     json!({"Fn::Join": ["", parts]})
 }
 
-/// The ARN of a resource in the stack's region and account.
+/// Returns a template expression for the ARN of a resource in the stack's region and account.
 fn arn(service: &str, resource: &str) -> Value {
     join(&[
         json!({"Fn::Sub": format!("arn:${{AWS::Partition}}:{service}:${{AWS::Region}}:${{AWS::AccountId}}:")}),

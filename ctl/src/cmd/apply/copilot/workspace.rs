@@ -9,15 +9,15 @@ use crate::failure::{Failure, OrUsage as _};
 
 const SUMMARY: &str = ".workspace";
 const MANIFEST: &str = "manifest.yml";
-/// The current folder, and as many parents as Copilot searches.
+/// The number of directories searched for a workspace: the current one, and as many parents as Copilot searches.
 const FOLDERS: usize = 6;
 const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 
-/// The `copilot` folder, and which of its workloads are wanted.
+/// A Copilot workspace: the `copilot` directory, and the workloads selected for deployment.
 #[derive(Debug)]
 pub(in crate::cmd::apply) struct Workspace {
     folder: PathBuf,
-    /// Empty: all.
+    /// The paths of the selected workloads. Empty selects all workloads.
     selected: Vec<PathBuf>,
 }
 
@@ -34,7 +34,8 @@ pub(super) struct Loaded {
 // === impl Workspace ===
 
 impl Workspace {
-    /// The workspace that `-f` names. Without `-f`, that of the current folder if it has no Compose file, or if `--env` is given.
+    /// Finds the workspace that `-f` names. Without `-f`, finds the current directory's workspace if there is no
+    /// Compose file, or if `--env` is given.
     pub(in crate::cmd::apply) fn find(
         files: &[String],
         has_environment: bool,
@@ -74,7 +75,7 @@ impl Workspace {
         Ok(found)
     }
 
-    /// The folder at which the paths in manifests start.
+    /// Returns the directory that paths in manifests are relative to.
     pub(super) fn root(&self) -> &Path {
         self.folder.parent().unwrap_or(&self.folder)
     }
@@ -172,7 +173,7 @@ impl Workspace {
         }
     }
 
-    /// Errors for the folders with which Copilot adds to a stack or changes it.
+    /// Returns an error for each unsupported directory with which Copilot would extend or override a stack.
     fn extensions(&self, folder: &Path) -> Vec<String> {
         let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
         let found = ["addons", "overrides"].map(|name| folder.join(name)).into_iter().filter(has_files);
@@ -193,7 +194,7 @@ impl Workspace {
     }
 }
 
-/// The names of the subfolders that have a manifest, in order.
+/// Returns the sorted names of the subdirectories that contain a manifest.
 fn with_manifests(folder: &Path) -> Vec<String> {
     let entries = folder
         .read_dir()

@@ -11,13 +11,15 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::owner;
 
-/// How long open TCP connections delay the stop of a task. With ELB's 300 s, one idle client would keep a database down for that long.
+/// How long open TCP connections may delay stopping a task. With ELB's default of 300 s, one idle client would keep a
+/// database down for that long.
 const DEREGISTRATION_DELAY_S: &str = "10";
 
 /// The target group that a port needs.
 pub(super) struct Group<'a> {
     pub(super) port: &'a Exposed,
-    /// The protocol and target type of a group are fixed, so a change alternates between two names.
+    /// The two candidate names. A target group's protocol and target type are immutable, so changing them creates a
+    /// group under the other name.
     names: [String; 2],
     container: &'a str,
     protocol: &'static str,
@@ -32,7 +34,7 @@ pub(super) fn forward(group: &elb::TargetGroup) -> elb::Action {
     }
 }
 
-/// Points the rules that forward only to old groups at the new one, and deletes the old groups.
+/// Points the listener rules that forward only to old target groups at the new group, and deletes the old groups.
 pub(super) async fn replace(
     session: &Session,
     listeners: &[elb::Listener],
@@ -75,7 +77,7 @@ pub(super) async fn replace(
         }
     }
     for group in old {
-        // A group that another load balancer still uses stays.
+        // Ignore a failed deletion: another load balancer may still use the target group.
         let _ = delete(session, group).await;
     }
     Ok(())
@@ -113,13 +115,15 @@ impl<'a> Group<'a> {
         Ok(Self { port, names, container: container.name(), protocol, target_type })
     }
 
-    /// Whether a group was created for this port, by an apply or as the alternate group of a canary.
+    /// Returns whether a target group's name shows that it was created for this port, by `berth apply` or as the
+    /// alternate group of a canary.
     pub(super) fn is_named(&self, group: &elb::TargetGroup) -> bool {
         let found = group.target_group_name();
         self.names.iter().any(|name| found == name || found == own_name(&format!("{name}-b")))
     }
 
-    /// The group's port does not matter: each task is registered with its own.
+    /// Returns whether a target group has the required protocol and target type. Its port does not matter, because each
+    /// task is registered with its own port.
     pub(super) fn suits(&self, group: &elb::TargetGroup) -> bool {
         group.protocol() == self.protocol && group.target_type() == self.target_type
     }
@@ -150,7 +154,7 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    /// The entry for the service's `loadBalancers`. It keeps the alternate group that it had `before`.
+    /// Returns the entry for the service's `loadBalancers`, preserving the alternate target group from `before`.
     pub(super) fn attachment(
         &self,
         group: &elb::TargetGroup,
@@ -168,7 +172,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Creates the group, unless an earlier apply left a suitable one.
+    /// Creates the target group, unless an earlier `berth apply` left a suitable one.
     pub(super) async fn create(&self, session: &Session) -> Result<elb::TargetGroup, Failure> {
         for name in &self.names {
             match find(session, name).await? {

@@ -13,15 +13,16 @@ use serde_json::Value;
 use super::load::{self, items, text};
 use super::mapping::Mapping;
 
-/// The limit of Secrets Manager. A larger file is split.
+/// The maximum size of a secret in Secrets Manager. A larger file is split across several secrets.
 const SECRET_BYTES: usize = 65_536;
-/// The limit of `dockerOptions.files`.
+/// The maximum number of secrets that a container's `dockerOptions.files` may refer to.
 const SECRETS: usize = 48;
 /// The fingerprint in a secret's name is visible to anyone who can read the task definition. A slow, salted hash makes
 /// guessing a password from it expensive.
 const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
 
-/// Returns the secrets to store.
+/// Maps the service's `secrets` and `configs` to container files, and returns the names and values of the secrets to
+/// store.
 pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
     let mut stored = BTreeMap::new();
     for (kind, folder) in [("secrets", "/run/secrets"), ("configs", "/")] {
@@ -107,7 +108,7 @@ fn parts(file: &mut ecs::DockerFile, family: &str, key: &str, mut bytes: Vec<u8>
     let key = key.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "-");
     let prefix = format!("compose/{family}/{key}");
     let mut hash = [0; 8];
-    // HMAC pads a short key with zeros, so the length is needed to tell "a" from "a\0".
+    // HMAC pads a short key with zeros, so the salt includes the length to distinguish "a" from "a\0".
     let salt = format!("{prefix} {}", bytes.len());
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, HASH_ROUNDS, salt.as_bytes(), &bytes, &mut hash);
     let name = format!("{prefix}-{:016x}", u64::from_be_bytes(hash));

@@ -1,6 +1,7 @@
-//! Maps `healthcheck`.
+//! Maps a Compose service's `healthcheck`.
 //!
-//! The ECS members always get the nearest values that ECS allows. If those are not exact, `dockerOptions` has the real ones.
+//! The ECS fields always get the nearest values that ECS allows. If those are not exact, `dockerOptions` holds the
+//! exact values.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -9,7 +10,7 @@ use super::mapping::{Mapping, strings};
 
 const KEYS: [&str; 7] =
     ["test", "interval", "timeout", "retries", "start_period", "start_interval", "disable"];
-/// Docker's default. That of ECS is 5 seconds.
+/// Docker's default health check timeout. The ECS default is 5 seconds.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) fn map(mapping: &mut Mapping<'_>) {
@@ -57,7 +58,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     mapping.docker.health_check = (!fits).then_some(exact);
 }
 
-/// Zero means the default, as in Docker.
+/// Returns the duration at `path` in milliseconds. Returns `None` if it is absent or zero, which selects the default,
+/// as in Docker.
 fn milliseconds(mapping: &mut Mapping<'_>, path: &str) -> Option<i32> {
     let duration = load::duration(text(mapping.at(path))).ok().filter(|duration| !duration.is_zero())?;
     let ms = i32::try_from(duration.as_millis()).ok().filter(|ms| *ms > 0);

@@ -21,7 +21,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         policy
             if ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_") =>
         {
-            // Beside `build`, it chooses between building and pulling.
+            // For a service with both `build` and `image`, this policy chooses between building and pulling. Otherwise
+            // it has no effect.
             if service["build"].is_null() || service["image"].is_null() {
                 mapping.no_effect(
                     &format!("pull_policy: {policy}"),
@@ -33,7 +34,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     }
 }
 
-/// Catches what an unset variable leaves behind, such as `app:` or `/app`.
+/// Returns whether `image` is a valid image reference. This catches the result of an unset variable, such as `app:` or
+/// `/app`.
 fn is_reference(image: &str) -> bool {
     let is_part = |part: &str| {
         !part.is_empty() && part.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))

@@ -1,4 +1,4 @@
-//! A task definition under construction, and the messages about its service.
+//! A task definition under construction, with the errors and notes for its Compose service.
 
 use std::ops::RangeInclusive;
 
@@ -57,14 +57,14 @@ impl<'a> Mapping<'a> {
         self.task
     }
 
-    /// The project's other services.
+    /// Iterates over the project's other services.
     pub(super) fn others(&self) -> impl Iterator<Item = &'a Value> {
         entries(&self.project.model["services"])
             .filter(|(key, _)| *key != self.key)
             .map(|(_, service)| service)
     }
 
-    /// The value at a dotted path in the service.
+    /// Returns the value at a dotted path in the Compose service.
     pub(super) fn at(&self, path: &str) -> &'a Value {
         path.split('.').fold(self.service, |value, key| &value[key])
     }
@@ -92,7 +92,7 @@ impl<'a> Mapping<'a> {
         }
     }
 
-    /// The value of a key, which must be one of `allowed` if it is set.
+    /// Returns the value of a service key, if it is set. Rejects a value that is not in `allowed`.
     pub(super) fn choice(&mut self, key: &str, allowed: &[&str]) -> Option<&'a str> {
         let value = self.service[key].as_str()?;
         if !allowed.contains(&value) {
@@ -108,7 +108,7 @@ impl<'a> Mapping<'a> {
         self.within(path, self.at(path), range)
     }
 
-    /// A number, or a string with one, which must be in `range` if it is set.
+    /// Parses a number or a numeric string, if it is set. Rejects a value outside `range`.
     pub(super) fn within(&mut self, path: &str, value: &Value, range: RangeInclusive<i32>) -> Option<i32> {
         let number = value.as_i64().or_else(|| text(value).parse().ok());
         let number =
@@ -119,7 +119,7 @@ impl<'a> Mapping<'a> {
         number
     }
 
-    /// A mount point, normalized. It must be absolute.
+    /// Returns the normalised path of a mount point. Rejects a relative path.
     pub(super) fn mount_point(&mut self, key: &str, path: &str) -> String {
         let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
         if !path.starts_with('/') || parts.is_empty() || parts.contains(&"..") || path.contains([':', '\0']) {

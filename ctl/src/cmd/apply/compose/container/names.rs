@@ -1,4 +1,4 @@
-//! Maps the host name and resolver settings. ECS allows none of them in awsvpc mode, so they are `dockerOptions`.
+//! Maps the host name and resolver settings. ECS allows none of them in `awsvpc` mode, so they go into `dockerOptions`.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use berth_proto::ecs::v1 as ecs;
 use super::load::{entries, items, text};
 use super::mapping::{Mapping, owned, strings, unless_default};
 
-/// Keys that hold names, and how long those can be.
+/// The service keys that hold host name or DNS settings, each with the maximum length of a value.
 const NAMES: [(&str, usize); 5] =
     [("hostname", 64), ("domainname", 64), ("dns_search", 253), ("dns_opt", 253), ("extra_hosts", 300)];
 
@@ -32,7 +32,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     mapping.docker.names = unless_default(names);
 }
 
-/// Whether other services may be on one of its networks.
+/// Returns whether other services may share a network with this service.
 fn has_neighbors(mapping: &Mapping<'_>) -> bool {
     entries(&mapping.service["networks"]).any(|(key, _)| {
         mapping.project.model["networks"][key]["name"] != format!("{}_{key}", mapping.project.name)

@@ -5,14 +5,14 @@ use berth_proto::ecs::v1 as ecs;
 use super::load::{items, text};
 use super::mapping::{Mapping, owned};
 
-/// Reserved for a container that has neither a memory limit nor a reservation.
+/// The memory reserved for a container that has neither a memory limit nor a reservation.
 const DEFAULT_MEMORY_MIB: i32 = 128;
-/// The minimum of both Docker and ECS.
+/// The minimum container memory in both Docker and ECS.
 const LEAST_MEMORY_MIB: i32 = 6;
 /// The range of a task's CPU limit. Source: ECS API, `RegisterTaskDefinition`.
 const LEAST_CPU_UNITS: i32 = 128;
 const MOST_CPUS: f64 = 192.0;
-/// Docker's defaults.
+/// Docker's default CPU shares and CPU period.
 const CPU_SHARES: i32 = 1_024;
 const CPU_PERIOD_US: i32 = 100_000;
 
@@ -31,7 +31,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     mapping.docker.pids_limit = mapping.integer(pids, -1..=i32::MAX);
 }
 
-/// Whichever of two synonyms is set.
+/// Returns whichever of two synonymous keys to read: `long` if it is set, otherwise `short`.
 fn either(mapping: &Mapping<'_>, short: &'static str, long: &'static str) -> &'static str {
     if mapping.at(long).is_null() { short } else { long }
 }
@@ -60,7 +60,7 @@ fn cpu(mapping: &mut Mapping<'_>) {
     if limit.is_some() && mapping.container.cpu > limit {
         mapping.reject(path, "must not exceed the CPU limit");
     }
-    // Shares are relative to Docker's default, so the rest of the project needs that default too.
+    // CPU shares are relative, so if any other service sets `cpu_shares`, this service needs Docker's default.
     let default = mapping.others().any(|other| !other["cpu_shares"].is_null()).then_some(CPU_SHARES);
     mapping.docker.cpu_shares = mapping.integer("cpu_shares", 2..=262_144).or(default);
     mapping.docker.cpuset = owned(&mapping.service["cpuset"]);
@@ -107,7 +107,7 @@ fn memory(mapping: &mut Mapping<'_>) {
     mapping.docker.oom_kill_disable = mapping.service["oom_kill_disable"].as_bool();
 }
 
-/// A size, rounded up to MiB.
+/// Returns the size at `path`, rounded up to MiB.
 fn mib(mapping: &mut Mapping<'_>, path: &str, least: i32) -> Option<i32> {
     let bytes = mapping.at(path).as_str()?.parse::<u64>().ok();
     let mib = bytes.and_then(|bytes| i32::try_from(bytes.div_ceil(1 << 20)).ok()).filter(|mib| *mib >= least);

@@ -5,7 +5,7 @@ use berth_proto::ecs::v1 as ecs;
 use super::load::{self, items, text};
 use super::mapping::{Mapping, owned, strings, unless_default};
 
-/// Source: ECS API, `KernelCapabilities`.
+/// The Linux capabilities that ECS accepts. Source: ECS API, `KernelCapabilities`.
 const ECS_CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_WRITE BLOCK_SUSPEND CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID \
     IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST \
     NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_ADMIN SYS_BOOT SYS_CHROOT SYS_MODULE SYS_NICE SYS_PACCT SYS_PTRACE SYS_RAWIO \
@@ -27,7 +27,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     }
 }
 
-/// Those that ECS knows, and the others.
+/// Splits the capabilities under `key` into those that ECS accepts and newer ones. Rejects unknown capabilities.
 fn capabilities(mapping: &mut Mapping<'_>, key: &str) -> (Vec<String>, Vec<String>) {
     let (known, newer): (Vec<String>, Vec<String>) = items(&mapping.service[key])
         .map(|name| text(name).to_ascii_uppercase().trim_start_matches("CAP_").to_owned())
@@ -40,7 +40,8 @@ fn capabilities(mapping: &mut Mapping<'_>, key: &str) -> (Vec<String>, Vec<Strin
 
 fn security_option(mapping: &mut Mapping<'_>, option: &str) {
     match option.split_once(['=', ':']).unwrap_or((option, "")) {
-        // These must not restrict the service to hosts with AppArmor or SELinux.
+        // These options go into `dockerOptions`, so that they do not restrict the service to hosts with AppArmor or
+        // SELinux.
         ("apparmor", "unconfined" | "docker-default") | ("label", "disable") => {
             mapping.docker.security_options.push(option.to_owned());
         }
@@ -49,7 +50,7 @@ fn security_option(mapping: &mut Mapping<'_>, option: &str) {
         | ("apparmor" | "label", _) => {
             mapping.container.docker_security_options.push(option.to_owned());
         }
-        // Docker's API takes the profile itself.
+        // Docker's API takes the content of the seccomp profile, not its path.
         ("seccomp", path) => {
             let bytes = load::read_file(&mapping.project.folder.join(path));
             match bytes.and_then(|bytes| Ok(serde_json::from_slice::<serde_json::Value>(&bytes)?)) {

@@ -1,10 +1,10 @@
-//! Compose keys, and the task definitions and messages that they produce.
+//! Tests of the task definitions and messages that Compose service keys produce.
 
 use serde_json::json;
 
 use super::*;
 
-/// Maps the service `web` with these keys, in a project with a secret `key` of this content.
+/// Maps a service `web` with the given `keys`, in a project whose secret `key` has the content `secret`.
 fn map_with(keys: &str, others: &str, secret: &[u8]) -> (Mapped, Report) {
     let folder = tempfile::tempdir().unwrap();
     let file = format!(

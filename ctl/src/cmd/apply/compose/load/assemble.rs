@@ -15,29 +15,29 @@ use super::tree::{self, entries, entries_mut, items, text};
 use super::yaml::{self, Document};
 use super::{Variables, check, dotenv, interpolate};
 
-/// A parsed file.
+/// A parsed Compose file.
 pub(super) struct Source {
     path: PathBuf,
     pub(super) documents: Vec<Document>,
 }
 
-/// What files are read with. An included project has its own.
+/// The directory and variables with which Compose files are resolved. An included project has its own scope.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub(super) folder: &'a Path,
     pub(super) variables: &'a Variables,
-    /// The chain of files that include these.
+    /// The chain of files whose `include` led to this scope.
     pub(super) parents: &'a [PathBuf],
 }
 
-/// Resolves `extends`, and reads each file that it names once.
+/// Resolves `extends`, reading each referenced file only once.
 struct Bases<'a, 'h> {
     scope: Scope<'a>,
     reader: &'a mut Reader<'h>,
     files: BTreeMap<PathBuf, Rc<Document>>,
 }
 
-/// Merges files in order.
+/// Merges Compose files into one model, in order.
 pub(super) fn model(
     sources: Vec<Source>,
     scope: Scope<'_>,
@@ -58,7 +58,7 @@ pub(super) fn model(
         }
     }
     tree::remove(&mut model, "version");
-    // Variables without a value are taken from the scope of the file that names them.
+    // An `environment` entry without a value is looked up in the variables of the file that declares it.
     for (_, service) in entries_mut(&mut model, "services") {
         for (name, value) in entries_mut(service, "environment").filter(|(_, value)| value.is_null()) {
             *value = scope.variables.get(name).cloned().into();
@@ -158,7 +158,7 @@ fn overlay(
     resets: &[Vec<String>],
     reader: &mut Reader<'_>,
 ) -> Result<(), String> {
-    // A merge visits the values of both sides, but copies none.
+    // Charge only a fraction of the cost: a merge visits the values of both sides, but copies none.
     reader.budget.spend((tree::cost(base) + tree::cost(&over)) / 8 + resets.len())?;
     resets.iter().for_each(|path| reset(base, path));
     merge(base, over, &PROJECT);

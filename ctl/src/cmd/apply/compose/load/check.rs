@@ -1,4 +1,4 @@
-//! Checks that a complete model is consistent. Whether Berth supports what it says is decided elsewhere.
+//! Checks that a merged Compose model is consistent. Whether Berth supports its settings is decided elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::reader::Reader;
 use super::tree::{entries, items, text};
 
-/// Service keys, and the keys under `deploy` that mean the same.
+/// Pairs of a service key and its equivalent under `deploy`.
 const SYNONYMS: [(&str, &str); 5] = [
     ("scale", "/deploy/replicas"),
     ("cpus", "/deploy/resources/limits/cpus"),
@@ -18,13 +18,13 @@ const SYNONYMS: [(&str, &str); 5] = [
 ];
 const CONDITIONS: [&str; 3] = ["service_started", "service_healthy", "service_completed_successfully"];
 
-/// Rejects unknown keys of a mapping that does not stay in the model.
+/// Rejects unknown keys in a mapping that is consumed during loading, and so cannot be checked later in the model.
 pub(super) fn keys(value: &Value, known: &[&str]) -> Result<(), String> {
     let unknown = entries(value).find(|(key, _)| !known.contains(&key.as_str()));
     unknown.map_or(Ok(()), |(key, _)| Err(format!("unknown key `{key}`")))
 }
 
-/// `disabled` is sorted.
+/// Checks a merged project for inconsistencies, and records errors in `reader`. `disabled` must be sorted.
 pub(super) fn project(model: &Value, disabled: &[String], reader: &mut Reader<'_>) {
     let services = &model["services"];
     if services.is_null() {
@@ -119,7 +119,7 @@ fn settings(service: &Value, fail: &mut impl FnMut(&str)) {
     }
 }
 
-/// The services that are in a dependency cycle or wait for one.
+/// Returns the services that are in a dependency cycle or depend on one.
 fn blocked(services: &Value) -> Vec<&str> {
     let mut waiting: BTreeMap<&str, usize> = BTreeMap::new();
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

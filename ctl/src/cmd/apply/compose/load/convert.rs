@@ -1,6 +1,7 @@
-//! Converts an interpolated document to long syntax, with typed values and absolute paths.
+//! Converts an interpolated Compose document to long syntax, with typed values and absolute paths.
 //!
-//! Afterwards every value that the schema lists has its shape or is null. An invalid value is reported and dropped.
+//! Afterwards, every value that the schema lists either has the shape that the schema specifies or is null. An invalid
+//! value is reported and dropped.
 
 use std::path::Path;
 
@@ -16,7 +17,8 @@ pub(super) struct Converter<'a, 'h> {
     pub(super) reader: &'a mut Reader<'h>,
 }
 
-/// Removes the empty, zero and false values that Compose does not print. They matter until all files are merged.
+/// Removes the empty, zero and false values that `docker compose config` omits. Call this only after all files are
+/// merged, because such values can override others.
 pub(super) fn omit_defaults(value: &mut Value, shape: &Shape) {
     match (shape, value) {
         (Shape::Kept(inner) | Shape::Special(_, inner), value) => omit_defaults(value, inner),
@@ -267,9 +269,9 @@ fn pairs(value: &Value, missing: &Value) -> Result<Value, String> {
     Ok(map.into())
 }
 
-/// A list of `HOST=ADDRESS`.
+/// Converts `extra_hosts` to a list of `HOST=ADDRESS` strings.
 fn hosts(value: &Value) -> Result<Value, String> {
-    /// The longest DNS name.
+    /// The maximum length of a DNS name.
     const NAME_BYTES: usize = 253;
     let lines = match value {
         Value::Object(map) => map

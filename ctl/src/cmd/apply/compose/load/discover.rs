@@ -1,4 +1,5 @@
-//! Finds a project's files, variables, name and profiles from flags, `COMPOSE_*` variables and the current folder.
+//! Finds a Compose project's files, variables, name and profiles from flags, `COMPOSE_*` variables and the current
+//! directory.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,7 @@ use super::reader::{Reader, clean};
 use super::{Options, Variables, dotenv, interpolate};
 
 pub(super) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
-/// In Compose's order of preference.
+/// The default Compose file names, in Compose's order of preference.
 const FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const OVERRIDES: [&str; 4] = [
     "compose.override.yml",
@@ -41,7 +42,7 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Foun
     }
     let env_files: Vec<PathBuf> = env_files.iter().map(|path| absolute(path)).collect();
     let mut files: Vec<PathBuf> = options.files.iter().map(|path| absolute(path)).collect();
-    // `.env` may name the Compose files, whose folder may have another `.env`.
+    // `.env` may name the Compose files, and their directory may have another `.env`.
     let start = folder_of(&files);
     add_variables(&env_files, &start, &mut variables, reader)?;
     if files.is_empty() {
@@ -59,7 +60,7 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Foun
     Ok(Found { files, folder, variables })
 }
 
-/// The project's name as it was given, and normalized.
+/// Returns the project name as it was given, and its normalised form.
 pub(super) fn name(
     options: &Options,
     sources: &[Source],
@@ -83,7 +84,8 @@ pub(super) fn name(
     name.retain(|char| char.is_ascii_alphanumeric() || "_-".contains(char));
     match name.trim_start_matches(['_', '-']) {
         "" => {
-            // Compose rejects such a name, but projects are already deployed under this one.
+            // Compose rejects a name without letters or digits, but existing projects are deployed under the fallback
+            // name `app`.
             reader.warn(format!("the project name `{given}` has no ASCII letter or digit, so `app` is used"));
             Ok((given, "app".to_owned()))
         }
@@ -104,7 +106,8 @@ fn list<'a>(variables: &'a Variables, name: &str, separator: &'a str) -> impl It
     variables.get(name).map_or("", String::as_str).split(separator).filter(|item| !item.is_empty())
 }
 
-/// Adds the variables of `files`, or else of the folder's `.env`. Variables that are already set win.
+/// Adds the variables from `files`, or else from the directory's `.env`. Variables that are already set take
+/// precedence.
 fn add_variables(
     files: &[PathBuf],
     folder: &Path,

@@ -6,12 +6,12 @@ use super::Variables;
 use super::interpolate::{self, Layers, lookup};
 use super::reader::Reader;
 
-/// A file of variables.
+/// An environment file to read, such as `.env`.
 #[derive(Clone, Copy)]
 pub(super) struct File<'a> {
     pub(super) path: &'a Path,
     pub(super) is_required: bool,
-    /// `format: raw`: no quotes, inline comments or variables.
+    /// Whether the file has `format: raw`, which disables quoting, inline comments and interpolation.
     pub(super) is_raw: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Completes a merged model: profiles, files of variables, implied dependencies and networks, and resource names.
+//! Completes a merged Compose model: applies profiles, reads environment files, adds implied dependencies and networks,
+//! and names resources.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -38,7 +39,7 @@ pub(super) fn services(model: &mut Value, folder: &Path, variables: &Variables, 
     }
 }
 
-/// Keeps the networks, volumes, secrets and configs that a service uses, and names them.
+/// Removes the networks, volumes, secrets and configs that no service uses, and assigns names to the rest.
 pub(super) fn resources(model: &mut Value, reader: &mut Reader<'_>) {
     for kind in ["networks", "volumes", "secrets", "configs"] {
         let mut declared = tree::remove(model, kind);
@@ -51,7 +52,8 @@ pub(super) fn resources(model: &mut Value, reader: &mut Reader<'_>) {
                     format!("`{key}` is used by a service but not declared under the top-level `{kind}`");
                 match kind {
                     "networks" if key == "default" => {}
-                    // Compose rejects these too, but Berth has always accepted them.
+                    // Compose rejects undeclared networks and volumes too, but Berth only warns, for compatibility with
+                    // existing projects.
                     "networks" | "volumes" => reader.warn(format!("{message}. Using default settings.")),
                     _ => reader.fail("", &message),
                 }
@@ -86,7 +88,7 @@ fn build(service: &mut Value, folder: &Path, variables: &Variables) {
     for (name, value) in entries_mut(build, "args").filter(|(_, value)| value.is_null()) {
         *value = variables.get(name).cloned().into();
     }
-    // An argument without any value has the Dockerfile's default.
+    // Drop build arguments without a value, so that the Dockerfile's default applies.
     if let Some(Value::Object(arguments)) = build.get_mut("args") {
         arguments.retain(|_, value| !value.is_null());
     }

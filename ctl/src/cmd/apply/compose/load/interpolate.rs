@@ -6,14 +6,14 @@ use super::limits::DEPTH;
 use super::reader::Reader;
 use super::{Variables, tree};
 
-/// Sets of variables. The first that has a name wins.
+/// Sets of variables in order of precedence: the first set that defines a name wins.
 pub(super) type Layers<'a> = &'a [&'a Variables];
 
 pub(super) fn lookup<'a>(layers: Layers<'a>, name: &str) -> Option<&'a str> {
     layers.iter().find_map(|layer| layer.get(name)).map(String::as_str)
 }
 
-/// Substitutes in every string of a document, but not in keys. A string with an error becomes null.
+/// Substitutes variables in every string value of a document, but not in keys. A string with an error becomes null.
 pub(super) fn document(value: &mut Value, path: &str, variables: &Variables, reader: &mut Reader<'_>) {
     match value {
         Value::String(template) if template.contains('$') => {
@@ -28,7 +28,7 @@ pub(super) fn document(value: &mut Value, path: &str, variables: &Variables, rea
     }
 }
 
-/// Errors do not quote the template, which may be a password.
+/// Substitutes variables in one string. Errors do not quote the template, which may be a password.
 pub(super) fn text(template: &str, layers: Layers<'_>, reader: &mut Reader<'_>) -> Result<String, String> {
     nested(template, layers, reader, 0)
 }
@@ -62,8 +62,8 @@ fn nested(
     Ok(output + rest)
 }
 
-/// Braces are counted as Compose counts them: the character after `{` is skipped, and if they do not balance, the last `}`
-/// of the line ends the expression.
+/// Finds the `}` that ends a `${...}` expression. Braces are counted as Compose counts them: the character after `{` is
+/// skipped, and if they do not balance, the last `}` of the line ends the expression.
 fn closing_brace(inner: &str) -> Option<usize> {
     let (mut open, mut last, mut is_skipped) = (1_usize, None, false);
     for (at, byte) in inner.bytes().take_while(|byte| *byte != b'\n').enumerate() {

@@ -1,21 +1,22 @@
 //! Bounds on the work of loading a project. Exceeding one is an error.
 
-/// The size of one file.
+/// The maximum size of one file.
 pub(super) const FILE_BYTES: usize = 4 << 20;
-/// Nesting of YAML values, of variables, of `extends` and of `include`.
+/// The maximum nesting depth of YAML values, variables, `extends` and `include`.
 pub(super) const DEPTH: usize = 32;
-/// The length of a mapping key. YAML has the same limit for keys without `?`.
+/// The maximum length of a mapping key. YAML has the same limit for keys without `?`.
 pub(super) const KEY_BYTES: usize = 1_024;
-/// Errors, and warnings, that are reported. Later ones are dropped.
+/// The maximum number of errors, and of warnings, to report. Later ones are dropped.
 pub(super) const MESSAGES: usize = 200;
-/// What a value costs in addition to its text.
+/// The fixed cost that each value adds to the work budget, on top of the length of its text.
 pub(super) const VALUE_COST: usize = 64;
-/// What opening a file costs in addition to its content.
+/// The fixed cost that opening a file adds to the work budget, on top of its size.
 pub(super) const FILE_COST: usize = 4_096;
-/// Bytes read or produced in total. Aliases, variables, port ranges, `extends` and `include` all multiply their input.
+/// The work budget: the maximum number of bytes read or produced in total. Aliases, variables, port ranges, `extends`
+/// and `include` all multiply their input.
 const TOTAL_COST: usize = 64 << 20;
 
-/// Counts the work done so far.
+/// Tracks the work spent on loading a project, to enforce the total limit.
 #[derive(Default)]
 pub(super) struct Budget {
     spent: usize,

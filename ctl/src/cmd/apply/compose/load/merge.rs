@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::schema::{Kind, Shape};
 use super::tree::{self, text};
 
-/// Mappings are merged key by key, lists are appended, and anything else is replaced.
+/// Merges `over` into `base`. Mappings are merged key by key, lists are appended, and any other value is replaced.
 pub(super) fn merge(base: &mut Value, over: Value, shape: &Shape) {
     if matches!(shape, Shape::Special(Kind::Logging, _))
         && base["driver"].as_str().zip(over["driver"].as_str()).is_some_and(|(old, new)| old != new)
     {
-        // The options of one driver mean nothing to another.
+        // The logging driver changes, so discard the old driver's options.
         *base = Value::Null;
     }
     match (shape, over) {
@@ -47,7 +47,8 @@ pub(super) fn reset(base: &mut Value, path: &[String]) {
     }
 }
 
-/// A later item takes the position of an earlier one with the same identity.
+/// Removes duplicates from a list. A later item replaces an earlier one with the same identity, at the earlier
+/// position.
 fn unique(items: impl Iterator<Item = Value>, shape: &Shape) -> Vec<Value> {
     let (mut list, mut positions) = (Vec::new(), BTreeMap::new());
     for item in items {

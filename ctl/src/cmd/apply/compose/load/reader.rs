@@ -1,4 +1,4 @@
-//! The state of one load: access to files, the work budget, and the messages so far.
+//! The state while loading one Compose project: file access, the work budget, and the errors and warnings so far.
 
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
@@ -13,7 +13,7 @@ pub(super) struct Reader<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Removes `.` and `..` without looking at the file system.
+/// Removes `.` and `..` from a path without accessing the file system.
 pub(super) fn clean(path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for component in path.components() {
@@ -48,12 +48,12 @@ impl<'a> Reader<'a> {
         add(&mut self.errors, message);
     }
 
-    /// Records an error, so that loading can go on and find the others.
+    /// Records the error of `result`, if any, so that loading can continue and find further errors.
     pub(super) fn record<T>(&mut self, path: &str, result: Result<T, String>) -> Option<T> {
         result.map_err(|message| self.fail(path, &message)).ok()
     }
 
-    /// The text of a file, or nothing if there is no such file.
+    /// Reads a text file. Returns `None` if the file does not exist.
     pub(super) fn optional(&mut self, path: &Path) -> Result<Option<String>, String> {
         self.budget.spend(FILE_COST)?;
         match (self.host.read)(path) {
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
         self.optional(path)?.ok_or_else(|| format!("cannot read {}: no such file", path.display()))
     }
 
-    /// Resolves a path of a Compose file.
+    /// Makes a path from a Compose file absolute, relative to `folder`. Expands a leading `~`.
     pub(super) fn absolute(&self, folder: &Path, path: &str) -> Result<String, String> {
         let joined = match path.strip_prefix('~') {
             Some(rest) => {
@@ -87,7 +87,8 @@ fn add(messages: &mut Vec<String>, message: String) {
     }
 }
 
-/// UTF-8, or UTF-16 with a byte-order mark. Each invalid byte becomes U+FFFD, as it does on its way from Compose to Docker.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark. Each invalid byte becomes U+FFFD, as it does when Compose passes it
+/// to Docker.
 fn decode(bytes: &[u8]) -> String {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())

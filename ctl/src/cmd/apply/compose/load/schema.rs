@@ -1,13 +1,13 @@
-//! The type of each key of a Compose file. It decides how the key is converted, merged and printed.
+//! The schema of a Compose file: the type of each key, which determines how the key is converted, merged and printed.
 //!
-//! Source: the Compose specification. A key that is not listed is kept as it was written.
+//! Source: the Compose specification. A key that is not listed is passed through unchanged.
 
 use Shape::{
     Bool, Command, Duration, Environment, Float, Integer, Kept, List, Map, Mode, Pairs, Path, Record, Size,
     Special, Text,
 };
 
-/// Keys, separated by spaces, and the shape that they share.
+/// The fields of a record: pairs of space-separated keys and the shape that those keys share.
 type Fields = &'static [(&'static str, Shape)];
 
 pub(super) enum Shape {
@@ -18,9 +18,9 @@ pub(super) enum Shape {
     Float,
     Size,
     Duration,
-    /// Permission bits.
+    /// A file mode, as permission bits.
     Mode,
-    /// A path that may be relative to the project's folder.
+    /// A path that may be relative to the project's directory.
     Path,
     /// A list of arguments, or a string that is split into them.
     Command,
@@ -30,24 +30,24 @@ pub(super) enum Shape {
     Pairs,
     /// Like `Pairs`, but a key may have no value.
     Environment,
-    /// `extra_hosts`.
+    /// The host-to-address entries of `extra_hosts`.
     Hosts,
-    /// A number, or `soft` and `hard`.
+    /// A resource limit: a number, or a mapping with `soft` and `hard`.
     Ulimit,
     /// A list, or a single item.
     List(&'static Shape),
     /// A mapping whose keys the user chooses.
     Map(&'static Shape),
     Record(Fields),
-    /// Printed even if it is zero or false, which differs from not being set.
+    /// A value that is printed even if it is zero or false, because that differs from not being set.
     Kept(&'static Shape),
-    /// A shape with a short syntax, defaults or a merge rule of its own.
+    /// A shape that has its own short syntax, defaults or merge rule.
     Special(Kind, &'static Shape),
 }
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
-    /// A string is short for a mapping with this key.
+    /// A plain string is shorthand for a mapping with this single key.
     ShortFor(&'static str),
     Build,
     Config,
@@ -197,7 +197,7 @@ const FILE: Shape = Record(&[
 // === impl Shape ===
 
 impl Shape {
-    /// The shape of the value at `key`, or of any item of a list.
+    /// Returns the shape of the value at `key`, or of the items if this shape is a list.
     pub(super) fn child(&self, key: &str) -> &Self {
         match self {
             Record(fields) => fields

@@ -1,4 +1,4 @@
-//! The short syntaxes of ports, volumes and devices.
+//! Parses Compose's short syntax for ports, volumes and devices.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::limits::VALUE_COST;
 use super::reader::Reader;
 
-/// `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`. A range of targets gives one entry for each port.
+/// Parses `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`. A range of targets yields one entry for each port.
 pub(super) fn ports(spec: &str, reader: &mut Reader<'_>) -> Result<Vec<Value>, String> {
     let invalid = |reason: &str| format!("invalid port `{spec}`: {reason}");
     let range = |text| range(text).ok_or_else(|| invalid("expected a number up to 65535, or a range"));
@@ -36,7 +36,7 @@ pub(super) fn ports(spec: &str, reader: &mut Reader<'_>) -> Result<Vec<Value>, S
         json!({"host_ip": address, "published": published, "target": target, "protocol": protocol})
     };
     let mut entries: Vec<Value> = targets.clone().map(entry).collect();
-    // Compose sorts a range as text.
+    // Compose sorts the ports of a range as text, not numerically.
     entries.sort_by_cached_key(|entry| entry["target"].to_string());
     Ok(entries)
 }
@@ -46,7 +46,7 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
 }
 
-/// `[SOURCE:]TARGET[:OPTIONS]`.
+/// Parses a volume in the short syntax `[SOURCE:]TARGET[:OPTIONS]`.
 pub(super) fn volume(spec: &str, reader: &mut Reader<'_>) -> Result<Value, String> {
     let parts: Vec<&str> = spec.split(':').collect();
     let (source, target, options) = match parts[..] {
@@ -68,7 +68,7 @@ pub(super) fn volume(spec: &str, reader: &mut Reader<'_>) -> Result<Value, Strin
             "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
                 volume["bind"]["propagation"] = option.into();
             }
-            // These only ever mattered on macOS.
+            // Ignore the consistency options, which only ever mattered on macOS.
             "cached" | "delegated" | "consistent" => {}
             _ => reader.warn(format!("The volume option `{option}` is unknown and has no effect.")),
         }
@@ -76,7 +76,7 @@ pub(super) fn volume(spec: &str, reader: &mut Reader<'_>) -> Result<Value, Strin
     Ok(volume)
 }
 
-/// `SOURCE[:TARGET[:PERMISSIONS]]`.
+/// Parses a device in the short syntax `SOURCE[:TARGET[:PERMISSIONS]]`.
 pub(super) fn device(spec: &str) -> Result<Value, String> {
     let (source, target, permissions) = match spec.split(':').collect::<Vec<_>>()[..] {
         [source] => (source, "", "rwm"),

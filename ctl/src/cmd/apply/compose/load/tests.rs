@@ -1,4 +1,5 @@
-//! Limits, messages and properties of the loader. `ctl/tests/cli/compose_config.rs` compares its results with Compose's.
+//! Tests of the Compose loader's limits, messages and properties. `ctl/tests/cli/compose_config.rs` compares its
+//! results with Compose's.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -7,7 +8,7 @@ use super::*;
 
 const WEB: &str = "services:\n  web:\n    image: web\n";
 
-/// Loads the project in /shop, which has these files.
+/// Loads a project from a fake directory `/shop` that contains `files`.
 fn project<T: AsRef<[u8]>>(files: &[(&str, T)]) -> Result<Project, String> {
     let read = |path: &Path| {
         let found = files.iter().find(|(name, _)| Path::new("/shop").join(name) == path);

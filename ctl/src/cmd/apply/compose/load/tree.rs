@@ -27,14 +27,14 @@ pub(super) fn remove(parent: &mut Value, key: &str) -> Value {
     parent.as_object_mut().and_then(|map| map.remove(key)).unwrap_or_default()
 }
 
-/// Sets a key of a mapping unless it has a value.
+/// Sets a key of a mapping, unless the key already has a non-null value.
 pub(super) fn set_default(parent: &mut Value, key: &str, value: impl Into<Value>) {
     if (parent.is_object() || parent.is_null()) && parent[key].is_null() {
         parent[key] = value.into();
     }
 }
 
-/// What a copy of the value costs.
+/// Returns the cost of copying a value, for the work budget.
 pub(super) fn cost(value: &Value) -> usize {
     let children = items(value).map(cost).chain(entries(value).map(|(key, value)| key.len() + cost(value)));
     VALUE_COST + text(value).len() + children.sum::<usize>()
@@ -48,7 +48,7 @@ pub(super) fn depth(value: &Value) -> usize {
         .unwrap_or(0)
 }
 
-/// The path of a key, for messages.
+/// Returns the dotted path of `key` under `path`, for messages.
 pub(super) fn child(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }

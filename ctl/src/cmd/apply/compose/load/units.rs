@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const SECOND: u128 = 1_000_000_000;
 
-/// Parses `1m30s`, `1.5h` or `2d`.
+/// Parses a duration such as `1m30s`, `1.5h` or `2d`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let nanos = if text == "0" { Some(0) } else { nanoseconds(text.strip_prefix('+').unwrap_or(text)) };
     nanos.map(Duration::from_nanos).ok_or_else(|| format!("`{text}` is not a duration such as 10s or 1m30s"))
@@ -35,14 +35,14 @@ fn nanoseconds(mut rest: &str) -> Option<u64> {
     }
 }
 
-/// A decimal number times a unit, rounded down.
+/// Multiplies a decimal number by `unit`, rounding down.
 fn scaled(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
     Some(digits.checked_mul(unit)? / 10_u128.checked_pow(fraction.len().try_into().ok()?)?)
 }
 
-/// Formats 90 seconds as `1m30s`.
+/// Formats a duration as Go does, for example 90 seconds as `1m30s`.
 pub(super) fn duration_text(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let below_minute = Duration::new(seconds % 60, duration.subsec_nanos()).as_nanos() as f64 / 1e9;
@@ -69,7 +69,7 @@ pub(super) fn size(text: &str) -> Result<i64, String> {
     text.parse().ok().or_else(with_unit).ok_or_else(|| format!("`{text}` is not a size such as 512m or 2g"))
 }
 
-/// Formats an unquoted number such as `1.50` where a string is expected.
+/// Converts an unquoted number such as `1.50` to text, for a key that expects a string.
 pub(super) fn float_text(number: f64) -> String {
     let scientific = format!("{number:e}");
     match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {

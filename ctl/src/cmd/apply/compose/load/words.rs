@@ -3,7 +3,7 @@
 //! Compose's rules are not a shell's, so shlex does not fit: `#` starts no comment, a backslash escapes any character even in
 //! double quotes, and an unquoted operator such as `&&` ends the command.
 
-/// The arguments, and the operator at which the command was cut off, if any.
+/// Splits a command line. Returns the arguments, and the shell operator at which the command was cut off, if any.
 pub(super) fn split(line: &str) -> Result<(Vec<String>, Option<char>), String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -28,7 +28,8 @@ pub(super) fn split(line: &str) -> Result<(Vec<String>, Option<char>), String> {
     Ok((words, None))
 }
 
-/// Adds a character to a word, and returns the closer that is expected after it.
+/// Appends a character to a word. Returns the character that closes the quote or substitution which is open afterwards,
+/// if any.
 fn append(
     word: &mut String,
     char: char,

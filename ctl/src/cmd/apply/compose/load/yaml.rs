@@ -15,18 +15,18 @@ use super::tree;
 #[derive(Clone, Default)]
 pub(super) struct Document {
     pub(super) value: Value,
-    /// Paths tagged `!reset` or `!override`: what earlier files have there is dropped.
+    /// The paths tagged `!reset` or `!override`. The values that earlier files have at these paths are dropped.
     pub(super) resets: Vec<Vec<String>>,
-    /// Tagged `!reset`, so the value itself is dropped too.
+    /// Whether this value is tagged `!reset`, so that the value itself is dropped too.
     is_removed: bool,
 }
 
-/// How unquoted scalars are read.
+/// The mode for reading unquoted YAML scalars.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scalars {
-    /// As Compose reads them.
+    /// Infer booleans and numbers as Compose does.
     Typed,
-    /// As they are written, except for null. Tags of an application, such as `!Ref`, are errors.
+    /// Read every scalar except null as its literal text. Application-specific tags, such as `!Ref`, are errors.
     Text,
 }
 
@@ -36,19 +36,19 @@ struct Builder<'a> {
     anchors: BTreeMap<String, Document>,
     budget: &'a mut Budget,
     line: u64,
-    /// The length of the input, if its last line break was added.
+    /// The length of the input, if a final line break had to be appended to it.
     padded_end: Option<u64>,
     scalars: Scalars,
 }
 
-/// The documents of a file, without the empty ones.
+/// Parses the YAML documents of a file, skipping empty ones.
 pub(super) fn parse(text: &str, budget: &mut Budget) -> Result<Vec<Document>, String> {
     parse_with(text, Scalars::Typed, budget)
 }
 
 pub(super) fn parse_with(text: &str, scalars: Scalars, budget: &mut Budget) -> Result<Vec<Document>, String> {
     let mut text = text.trim_start_matches('\u{feff}').to_owned();
-    // libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
+    // Append a line break if needed: libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
     let has_open_line = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
     if !text.ends_with('\n') {
         text.push('\n');
@@ -196,7 +196,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The mapping's own keys win, then those of the earlier source.
+    /// Applies a YAML merge key (`<<`). The mapping's own keys take precedence, then the keys of earlier sources.
     fn merge_key(&self, map: &mut Map<String, Value>, sources: Value) -> Result<(), String> {
         for source in if let Value::Array(list) = sources { list } else { vec![sources] } {
             let Value::Object(source) = source else {
@@ -210,7 +210,7 @@ impl Builder<'_> {
     }
 }
 
-/// Names the causes that are invisible in an editor.
+/// Formats a YAML syntax error, pointing out causes that are invisible in an editor, such as tabs.
 fn syntax_error(error: &libyaml_safer::Error, text: &str) -> String {
     let line = error.problem_mark().and_then(|mark| text.lines().nth(mark.line.try_into().ok()?));
     let hint = if line.is_some_and(|line| line.trim_start_matches(' ').starts_with('\t')) {
@@ -228,7 +228,8 @@ fn cost(part: &Document) -> usize {
     tree::cost(&part.value) + resets.sum::<usize>() + part.resets.len() * VALUE_COST
 }
 
-/// The type of an unquoted scalar. `yes` and `22:22` are strings, as in YAML 1.2; `0755` and `1_000` are numbers, as in 1.1.
+/// Converts an unquoted scalar to a typed value. `yes` and `22:22` are strings, as in YAML 1.2; `0755` and `1_000` are
+/// numbers, as in 1.1.
 fn scalar(text: String) -> Value {
     match text.as_str() {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,

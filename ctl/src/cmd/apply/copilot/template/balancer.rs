@@ -1,4 +1,5 @@
-//! `http` and `nlb`: rules on the environment's load balancers, and a network load balancer of the service's own.
+//! Maps Copilot's `http` to listener rules on the environment's load balancers, and `nlb` to a dedicated network load
+//! balancer.
 
 use serde_json::{Value, json};
 
@@ -6,18 +7,18 @@ use super::container::port_and_protocol;
 use super::node::Node;
 use super::{Draft, Kind, Side, attribute, join, reference};
 
-/// Copilot's defaults.
+/// Copilot's default health check grace period and deregistration delay.
 const GRACE_PERIOD_S: u64 = 60;
 const DEREGISTRATION_DELAY_S: u64 = 60;
 /// Rule priorities are allocated in bands of this size, so that longer paths come first whatever the order of deployment.
 pub(crate) const BAND: u32 = 4_000;
-/// Paths with more segments share the first bands.
+/// The maximum number of path segments that affect a rule's priority. Deeper paths all share the first priority bands.
 const SEGMENTS: u32 = 5;
 
-/// What a service needs to know about its load balancers.
+/// The load balancer settings and dependencies of a workload's ECS service.
 #[derive(Default)]
 pub(super) struct Attached {
-    /// The service's `LoadBalancers`.
+    /// The entries of the service's `LoadBalancers` property.
     pub(super) groups: Vec<Value>,
     /// The rules and listeners that must exist before the service.
     pub(super) routes: Vec<String>,
@@ -106,7 +107,7 @@ fn rule(
     }
 }
 
-/// The host names that a rule matches. None: all.
+/// Returns the host names that a listener rule matches. An empty list matches all hosts.
 fn hosts(given: &Node<'_>, (side, index): (Side, usize), draft: &mut Draft<'_>) -> Vec<Value> {
     let alias = given.field("alias");
     let listed = if alias.is_list() {
@@ -197,7 +198,8 @@ fn network(manifest: &Node<'_>, attached: &mut Attached, draft: &mut Draft<'_>) 
     draft.output("NetworkLoadBalancerDNS", attribute("NetworkLoadBalancer", "DNSName"));
 }
 
-/// The container and the port that a rule or a listener forwards to. Only a listener has a port of its own, `at`.
+/// Returns the container and port that a rule or listener forwards to. `at` is the listener's own port, or `None` for a
+/// rule.
 fn destination(manifest: &Node<'_>, given: &Node<'_>, at: Option<i64>, draft: &Draft<'_>) -> (String, i64) {
     let (field, main) = (given.field("target_container"), draft.workload.name.as_str());
     let (named, port) =
@@ -220,7 +222,7 @@ fn destination(manifest: &Node<'_>, given: &Node<'_>, at: Option<i64>, draft: &D
     (container.to_owned(), port.or(declared).unwrap_or_default())
 }
 
-/// What the target groups of both kinds of load balancer have.
+/// Returns the target group properties that are common to application and network load balancers.
 fn target_group(given: &Node<'_>, draft: &Draft<'_>) -> Value {
     let (health, delay) = (given.field("healthcheck"), given.field("deregistration_delay").seconds());
     let interval = health.field("interval").seconds();
@@ -239,7 +241,8 @@ fn target_group(given: &Node<'_>, draft: &Draft<'_>) -> Value {
     })
 }
 
-/// Adds a target group for the service, and returns its logical id. The first health check has the grace period.
+/// Adds a target group for the service, and returns its logical id. The first group's health check sets the service's
+/// grace period.
 fn attach(
     group: Value,
     (container, port): (&str, i64),

@@ -22,7 +22,7 @@ const ROUTER_FIELDS: [&str; 8] = [
 const READ_SECRET: &str = "secretsmanager:GetSecretValue";
 const READ_PARAMETER: &str = "ssm:GetParameters";
 
-/// Variables by name. A value may be a function of the template.
+/// A container's environment variables, keyed by name. A value may be a CloudFormation intrinsic function.
 pub(super) type Variables = BTreeMap<String, Value>;
 
 /// Records the ports of `image.port` and of the sidecars. Load balancers may add more.
@@ -41,7 +41,7 @@ pub(super) fn collect_ports(manifest: &Node<'_>, draft: &mut Draft<'_>) {
     }
 }
 
-/// Reads `443` or `443/tcp`. The protocol is returned in lower case.
+/// Parses a port such as `443` or `443/tcp`. The protocol is returned in lower case.
 pub(super) fn port_and_protocol(given: &Node<'_>, protocols: &[&str]) -> Option<(i64, String)> {
     given.parse(&format!("PORT or PORT/PROTOCOL, with one of {}", protocols.join(", ")), |text| {
         let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
@@ -50,7 +50,8 @@ pub(super) fn port_and_protocol(given: &Node<'_>, protocols: &[&str]) -> Option<
     })
 }
 
-/// The container definitions. `common` are the variables that Copilot gives to all of them.
+/// Returns the workload's container definitions. `common` holds the environment variables that Copilot gives to every
+/// container.
 pub(super) fn definitions(manifest: &Node<'_>, common: &Variables, draft: &mut Draft<'_>) -> Vec<Value> {
     let (name, image, storage) =
         (draft.workload.name.clone(), manifest.get("image"), manifest.get("storage"));
@@ -77,7 +78,8 @@ pub(super) fn definitions(manifest: &Node<'_>, common: &Variables, draft: &mut D
     all
 }
 
-/// What all containers have. The main container's labels, dependencies and health check are below `image`.
+/// Builds the settings that are common to all containers. The main container's labels, dependencies and health check
+/// are under `image` in the manifest.
 fn container(
     name: &str,
     (given, image): (&Node<'_>, &Node<'_>),
@@ -114,7 +116,7 @@ fn container(
     })
 }
 
-/// The image of `location`, or nothing until the image of `build` has been pushed.
+/// Returns the image named by `location`. An image from `build` is left unset until it has been pushed.
 fn location(container: &str, image: &Node<'_>, draft: &mut Draft<'_>) -> Value {
     let (build, location) = (image.get("build"), image.get("location"));
     if build.is_set() == location.is_set() {
@@ -137,7 +139,7 @@ fn location(container: &str, image: &Node<'_>, draft: &mut Draft<'_>) -> Value {
     Value::Null
 }
 
-/// Copilot joins even an absolute path to the root of the workspace.
+/// Strips leading slashes, because Copilot resolves even an absolute path against the root of the workspace.
 fn relative(path: &str) -> PathBuf {
     Path::new(path.trim_start_matches('/')).to_owned()
 }
@@ -164,7 +166,7 @@ fn texts(given: &Node<'_>) -> Map<String, Value> {
         .collect()
 }
 
-/// As in ECS, `variables` win over `env_file`.
+/// Returns a container's environment variables. As in ECS, `variables` take precedence over `env_file`.
 fn environment(given: &Node<'_>, common: Variables, draft: &Draft<'_>) -> Vec<Value> {
     let (file, mut all) = (given.get("env_file"), Variables::new());
     match file.text().map(|path| (draft.target.read)(path.trim_start_matches('/'))) {
@@ -199,7 +201,7 @@ fn secrets(given: &Node<'_>, draft: &mut Draft<'_>) -> Vec<Value> {
     given.entries().into_iter().map(source).collect()
 }
 
-/// A secret of Secrets Manager as `NAME` or `NAME:KEY:STAGE:VERSION`.
+/// Resolves a Secrets Manager secret given as `NAME` or `NAME:KEY:STAGE:VERSION`.
 fn named_secret(given: &str, draft: &mut Draft<'_>) -> Value {
     let name = given.split(':').next().unwrap_or_default();
     let resources =
@@ -208,7 +210,7 @@ fn named_secret(given: &str, draft: &mut Draft<'_>) -> Value {
     arn("secretsmanager", &format!("secret:{given}"))
 }
 
-/// The name of a parameter, or the ARN of a parameter or a secret.
+/// Resolves a secret given as the name of an SSM parameter, or as the ARN of a parameter or secret.
 fn literal_secret(given: &str, draft: &mut Draft<'_>) -> Value {
     let parts: Vec<&str> = given.split(':').collect();
     match parts.as_slice() {

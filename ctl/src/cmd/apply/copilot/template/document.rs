@@ -1,14 +1,15 @@
-//! From the text of a manifest to its values: `${NAME}` is substituted, and an environment's overrides are merged.
+//! Parses a Copilot manifest: substitutes `${NAME}`, and merges an environment's overrides.
 
 use serde_json::Value;
 
 use super::Target;
 use crate::cmd::apply::compose::load::parse_as_text;
 
-/// What substitution may add to a manifest, in bytes.
+/// The maximum number of bytes that variable substitution may add to a manifest.
 const SUBSTITUTED_BYTES: usize = 1 << 20;
 
-/// An override that sets a field of one side removes the fields of the other side from the same map.
+/// Pairs of mutually exclusive field sets. An override that sets a field in one set removes the other set's fields from
+/// the same map.
 const EXCLUSIVE: [(&[&str], &[&str]); 4] = [
     (&["build"], &["location"]),
     (
@@ -27,7 +28,7 @@ const EXCLUSIVE: [(&[&str], &[&str]); 4] = [
     (&["from_cfn"], &["secretsmanager"]),
 ];
 
-/// Maps whose keys are names that the user chose.
+/// The manifest fields that are maps with user-chosen keys.
 const NAMED: [&str; 8] =
     ["args", "depends_on", "destination", "labels", "secrets", "sidecars", "variables", "volumes"];
 
@@ -62,7 +63,8 @@ pub(super) fn with_overrides(mut document: Value, environment: &str) -> Result<V
     Ok(document)
 }
 
-/// Maps are merged by key. Any other value replaces what was there, except that null changes nothing.
+/// Merges the override `over` into `base`. Maps are merged by key, null changes nothing, and any other value replaces
+/// the old one.
 fn merge(base: &mut Value, over: Value, key: &str) {
     match (base, over) {
         (_, Value::Null) => {}

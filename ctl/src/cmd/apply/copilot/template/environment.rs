@@ -8,18 +8,18 @@ use super::node::{Node, Report};
 use super::{Target, assemble, attribute, document, reference, resource};
 
 const ANYWHERE: &str = "0.0.0.0/0";
-/// What `http.private.ingress.vpc` admits. Source: RFC 1918.
+/// The private address ranges that `http.private.ingress.vpc` allows. Source: RFC 1918.
 const PRIVATE_RANGES: [&str; 3] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"];
 const GROUP: &str = "EnvironmentSecurityGroup";
 
-/// One of an environment's two load balancers.
+/// Selects one of an environment's two load balancers: public or internal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
     Public,
     Internal,
 }
 
-/// What the manifest of an environment says.
+/// The settings from a Copilot environment's manifest.
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     pub(crate) notes: Vec<String>,
@@ -43,7 +43,7 @@ struct Balancer {
     sources: Vec<String>,
 }
 
-/// Reads the manifest of an environment. Without one, it has Copilot's defaults.
+/// Parses the manifest of an environment. If `text` is `None`, uses Copilot's defaults.
 pub(crate) fn environment(text: Option<&str>, target: Target<'_>) -> Result<Environment, Vec<String>> {
     let document = document::load(text.unwrap_or("{}"), target).map_err(|error| vec![error])?;
     let report = Report::default();
@@ -91,7 +91,7 @@ pub(crate) fn environment(text: Option<&str>, target: Target<'_>) -> Result<Envi
 impl Side {
     pub(crate) const ALL: [Self; 2] = [Self::Public, Self::Internal];
 
-    /// What the names of its resources and outputs start with.
+    /// Returns the prefix of this load balancer's resource and output names.
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Public => "Public",
@@ -103,7 +103,7 @@ impl Side {
 // === impl Environment ===
 
 impl Environment {
-    /// The template, with these load balancers.
+    /// Returns the environment's CloudFormation template, with the load balancers in `sides`.
     pub(crate) fn template(&self, target: Target<'_>, sides: &BTreeSet<Side>) -> Value {
         let insights = if self.has_insights { "enabled" } else { "disabled" };
         let mut stack = Stack { target, resources: Map::new(), outputs: Map::new() };
@@ -136,7 +136,8 @@ impl Environment {
         for side in sides {
             self.add_balancer(*side, &mut stack);
         }
-        // Without virtual IPs, the first listener gets the port on the hosts' addresses.
+        // Create the public listener first: without virtual IPs, the first listener gets the port on the hosts'
+        // addresses.
         if sides.len() == Side::ALL.len() {
             stack.resources["InternalHTTPListener"]["DependsOn"] = "PublicHTTPListener".into();
         }

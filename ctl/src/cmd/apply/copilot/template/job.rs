@@ -1,4 +1,5 @@
-//! The schedule of a job. It is not part of the stack, because only Berth's own API has a timeout and reruns.
+//! The schedule of a Copilot job. It is not part of the stack, because only Berth's own API supports a timeout and
+//! retries.
 
 use serde_json::json;
 
@@ -6,13 +7,13 @@ use super::node::Node;
 use super::{Draft, reference};
 use crate::cmd::apply::compose::load::duration;
 
-/// Copilot's limit.
+/// Copilot's limit on the retries of a job.
 const RETRIES: i32 = 10;
 
 /// When and how a job runs. Its task definition and security groups are outputs of its stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Job {
-    /// `None` for a job that is only run by hand.
+    /// The schedule expression, or `None` for a job that is only run manually.
     pub(crate) expression: Option<String>,
     pub(crate) timeout_s: i32,
     pub(crate) retries: i32,
@@ -39,7 +40,7 @@ pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
     draft.output("SecurityGroups", json!({"Fn::Join": [",", groups]}));
 }
 
-/// The schedule in EventBridge's syntax. The controller checks the values of the fields.
+/// Converts a Copilot schedule to EventBridge's syntax. The controller validates the field values.
 pub(super) fn expression(schedule: &str) -> Option<String> {
     if let Some(period) = schedule.strip_prefix("@every ") {
         let period =
@@ -74,7 +75,7 @@ pub(super) fn expression(schedule: &str) -> Option<String> {
     Some(format!("cron({minute} {hour} {day} {month} {weekday} *)"))
 }
 
-/// Cron counts weekdays from 0, and EventBridge from 1. A step stays as it is.
+/// Converts cron weekdays, which count from 0, to EventBridge's, which count from 1. A `/step` suffix is unchanged.
 fn from_one(part: &str) -> String {
     let (days, step) = part.split_at(part.find('/').unwrap_or(part.len()));
     let next =

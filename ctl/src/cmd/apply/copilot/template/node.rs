@@ -10,20 +10,21 @@ use serde_json::{Value, json};
 
 use crate::cmd::apply::compose::load::{duration, entries};
 
-/// Errors, and notes, that are reported. Later ones are dropped.
+/// The maximum number of errors, and of notes, to report. Later ones are dropped.
 const MESSAGES: usize = 100;
 
-/// What reading a manifest has found.
+/// The errors and notes collected while reading a manifest, and which of its fields were read.
 #[derive(Default)]
 pub(super) struct Report {
     errors: RefCell<Vec<String>>,
     notes: RefCell<Vec<String>>,
-    /// The addresses of the values that were read, and of those that were read with all that they contain.
+    /// The memory addresses of the values that were read (`visited`), and of the values that were read with all their
+    /// children (`consumed`).
     visited: RefCell<BTreeSet<usize>>,
     consumed: RefCell<BTreeSet<usize>>,
 }
 
-/// A value of a manifest, or the absence of one.
+/// A value in a manifest, which may be absent.
 #[derive(Clone)]
 pub(super) struct Node<'a> {
     value: &'a Value,
@@ -34,7 +35,7 @@ pub(super) struct Node<'a> {
 // === impl Report ===
 
 impl Report {
-    /// The notes, with one for each field that was never read.
+    /// Returns the notes, including one for each field that was never read, or the errors if there are any.
     pub(super) fn finish(&self, document: &Value) -> Result<Vec<String>, Vec<String>> {
         self.note_unread(document, "");
         let errors = self.errors.take();
@@ -73,7 +74,7 @@ impl<'a> Node<'a> {
         self.visit(&self.value[key], child(&self.path, key))
     }
 
-    /// A field of a value that may also be a scalar.
+    /// Returns a field of this value. Unlike `get`, it reports no error if this value is a scalar.
     pub(super) fn field(&self, key: &str) -> Self {
         self.visit(&self.value[key], child(&self.path, key))
     }
@@ -107,7 +108,7 @@ impl<'a> Node<'a> {
         self.value.is_array()
     }
 
-    /// The value as it is, with all that it contains.
+    /// Returns the raw value, and marks it and all its children as read.
     pub(super) fn whole(&self) -> &'a Value {
         self.report.consumed.borrow_mut().insert(address(self.value));
         self.value
@@ -131,7 +132,7 @@ impl<'a> Node<'a> {
         self.items().iter().map(|item| item.required_text().to_owned()).collect()
     }
 
-    /// Text, or `from_cfn` with the name of an export.
+    /// Returns the value as text, or as an import of the CloudFormation export that `from_cfn` names.
     pub(super) fn text_or_import(&self) -> Value {
         if self.is_map() {
             return json!({"Fn::ImportValue": self.get("from_cfn").required_text()});
@@ -139,7 +140,7 @@ impl<'a> Node<'a> {
         self.text().unwrap_or_default().into()
     }
 
-    /// One of the choices, in any case.
+    /// Returns the entry of `choices` that the value matches, ignoring case.
     pub(super) fn one_of(&self, choices: &[&'static str]) -> Option<&'static str> {
         let expected = format!("one of {}", choices.join(", "));
         self.parse(&expected, |text| choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(text)))
@@ -174,7 +175,7 @@ impl<'a> Node<'a> {
         self.boolean() == Some(true)
     }
 
-    /// For a field that is either a boolean or its settings.
+    /// Returns whether a feature is enabled, for a field that is either a boolean or a map of settings.
     pub(super) fn is_enabled(&self) -> bool {
         self.is_map() || self.is_true()
     }
@@ -200,7 +201,7 @@ impl<'a> Node<'a> {
         add(&self.report.errors, format!("`{}` {problem}", self.path));
     }
 
-    /// An error if the field is set.
+    /// Records an error if the field is set.
     pub(super) fn reject(&self, problem: &str) {
         if self.is_set() {
             self.error(problem);

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::node::Node;
 
-/// Deeper than any property of a task definition.
+/// The maximum number of steps in an override path. No property of a task definition is nested this deeply.
 const STEPS: usize = 12;
 
 pub(super) fn apply(rules: &Node<'_>, definition: &mut Value) {
@@ -28,7 +28,8 @@ pub(super) fn apply(rules: &Node<'_>, definition: &mut Value) {
     }
 }
 
-/// Follows `Name`, `Name[2]` or `Name[-]`. The last, and the index after the end, append an item.
+/// Follows one path step: `Name`, `Name[2]` or `Name[-]`. The index `-`, or the index just past the end, appends an
+/// item.
 fn enter<'a>(parent: &'a mut Value, step: &str) -> Option<&'a mut Value> {
     let (name, index) = match step.split_once('[') {
         Some((name, index)) => (name, Some(index.strip_suffix(']')?)),

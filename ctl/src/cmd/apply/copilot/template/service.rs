@@ -1,4 +1,4 @@
-//! The ECS service of a workload: its count and auto scaling, deployments, and names.
+//! The ECS service of a Copilot workload: its desired count, auto scaling, deployment settings and service discovery.
 
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ fn on_demand() -> Value {
     json!([{"CapacityProvider": "FARGATE", "Weight": 1}])
 }
 
-/// `NAME.ENVIRONMENT.APPLICATION.local`.
+/// Adds the Cloud Map service that provides the DNS name `NAME.ENVIRONMENT.APPLICATION.local`.
 fn registry(port: i64, draft: &mut Draft<'_>) -> Value {
     let name = json!({
         "Name": draft.workload.name,
@@ -115,7 +115,7 @@ fn deployment(given: &Node<'_>, draft: &mut Draft<'_>) -> Value {
     })
 }
 
-/// The desired count and the capacity provider strategy of a `count` that is a map.
+/// Returns the desired count and the capacity provider strategy, for a manifest whose `count` is a map.
 fn scaled(count: &Node<'_>, attached: &Attached, draft: &mut Draft<'_>) -> (Value, Value) {
     let (spot, range) = (json!({"CapacityProvider": "FARGATE_SPOT", "Weight": 1}), count.get("range"));
     count.get("queue_delay").reject(NO_QUEUES);

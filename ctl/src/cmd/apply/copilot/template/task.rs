@@ -6,11 +6,11 @@ use super::container::{self, Variables};
 use super::node::Node;
 use super::{APPLICATION_TAG, Draft, ENVIRONMENT_TAG, attribute, join, overrides, reference};
 
-/// Copilot's defaults.
+/// Copilot's defaults for a task's CPU, memory and log retention.
 const CPU_UNITS: i64 = 256;
 const MEMORY_MIB: i64 = 512;
 const RETENTION_DAYS: i64 = 30;
-/// What every Fargate task has. ECS rejects it as a setting.
+/// The ephemeral storage that every Fargate task has by default. ECS rejects this size as an explicit setting.
 const EPHEMERAL_GIB: i64 = 20;
 
 pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
@@ -41,12 +41,13 @@ pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
     });
     overrides::apply(&manifest.get("taskdef_overrides"), &mut definition);
     draft.add("TaskDefinition", "ECS::TaskDefinition", definition);
-    // A job's schedule names the previous revision until the stack is complete.
+    // Retain replaced revisions, because a job's schedule refers to the previous revision until the stack update
+    // completes.
     draft.resources["TaskDefinition"]["UpdateReplacePolicy"] = "Retain".into();
     roles(&topics, draft);
 }
 
-/// Adds the topics, and returns their names and references.
+/// Adds the workload's SNS topics to the template, and returns their names and references.
 fn topics(publish: &Node<'_>, draft: &mut Draft<'_>) -> Vec<(String, Value)> {
     let mut all = Vec::new();
     for topic in publish.get("topics").items() {
@@ -121,7 +122,8 @@ fn volume(name: &str, given: &Node<'_>) -> Value {
 }
 
 fn roles(topics: &[(String, Value)], draft: &mut Draft<'_>) {
-    // As in Copilot. It is the only way to a secret of `from_cfn`, whose ARN is not known here.
+    // Allow reading secrets by their Copilot tags, as Copilot does. This is the only way to grant access to a
+    // `from_cfn` secret, whose ARN is not known here.
     let tagged = json!({
         "Effect": "Allow",
         "Action": ["secretsmanager:GetSecretValue", "ssm:GetParameters"],

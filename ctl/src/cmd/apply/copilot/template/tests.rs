@@ -1,4 +1,4 @@
-//! Manifests, and what their templates say.
+//! Tests of the CloudFormation templates that Copilot manifests produce.
 
 use proptest::prelude::*;
 
