@@ -1,6 +1,8 @@
-//! What turns a new machine into a host: a shell script that runs `berth join`, and cloud-init user data that contains it.
+//! Bootstraps a new machine as a host: generates a shell script that runs `berth join`, and cloud-init user data that
+//! contains the script.
 //!
-//! Every value is quoted for the shell. The join token is passed in the environment, so it is in no command line and no log.
+//! Every value is quoted for the shell. The join token is passed in the environment, so it appears in no command line
+//! or log.
 
 mod multipart;
 
@@ -12,28 +14,30 @@ use flate2::read::MultiGzDecoder;
 use crate::contract::Create;
 use multipart::Part;
 
-/// Compressed user data that expands to more is passed on compressed. EC2 allows 16 KiB before expansion.
+/// The maximum size of decompressed user data. Larger user data is passed on still compressed. EC2 allows 16 KiB before
+/// decompression.
 const USER_DATA_BYTES: u64 = 4 << 20;
 
-/// User data written for ECS appends to a file in this directory.
+/// A script that creates `/etc/ecs`, because user data written for ECS appends to a file in that directory.
 const PREPARE: &str = "#!/bin/sh\nmkdir -p /etc/ecs\n";
 
-/// The operator's settings for the hosts of a driver.
+/// The operator's `berth join` settings for the hosts that a driver creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// `--config-dir` of `berth join`.
+    /// The value of `--config-dir` for `berth join`.
     pub config_dir: Option<String>,
-    /// `--state-dir` of `berth join`.
+    /// The value of `--state-dir` for `berth join`.
     pub state_dir: Option<String>,
-    /// More flags for `berth-agent`.
+    /// Extra flags for `berth-agent`.
     pub agent_flags: Vec<String>,
-    /// More flags for `berth-proxy`.
+    /// Extra flags for `berth-proxy`.
     pub proxy_flags: Vec<String>,
 }
 
-/// A POSIX shell script that joins the machine on which it runs as root. Berth must be installed. It can be repeated.
+/// Returns an idempotent POSIX shell script that joins a machine to the installation. It must run as root on that
+/// machine, with Berth installed.
 ///
-/// It contains the join token: pass it in a private file or on standard input, not as an argument.
+/// The script contains the join token: pass it in a private file or on standard input, not as an argument.
 pub fn script(request: &Create, options: &Options) -> String {
     if request.join.controllers.is_empty() {
         return "#!/bin/sh\necho 'The request names no controllers, so this machine does not join.'\n"
@@ -54,7 +58,8 @@ pub fn script(request: &Create, options: &Options) -> String {
     )
 }
 
-/// User data for cloud-init: the request's own, in any format that cloud-init accepts, and then [`script`].
+/// Returns user data for cloud-init: the request's user data, in any format that cloud-init accepts, followed by
+/// [`script`].
 pub fn cloud_init(request: &Create, options: &Options) -> Vec<u8> {
     let (own, join) = (expand(&request.user_data), script(request, options));
     let parts = [
@@ -66,12 +71,12 @@ pub fn cloud_init(request: &Create, options: &Options) -> Vec<u8> {
     multipart::message(&parts.into_iter().flatten().collect::<Vec<_>>()).into_bytes()
 }
 
-/// One word for a POSIX shell. NUL, which a shell cannot represent, is removed.
+/// Quotes text as one word for a POSIX shell. NUL, which a shell cannot represent, is removed.
 pub(crate) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\0', "").replace('\'', r"'\''"))
 }
 
-/// User data without its gzip compression, if it has any.
+/// Decompresses user data if it is gzip-compressed.
 pub(crate) fn expand(user_data: &[u8]) -> Cow<'_, [u8]> {
     let mut expanded = Vec::new();
     match MultiGzDecoder::new(user_data).take(USER_DATA_BYTES).read_to_end(&mut expanded) {

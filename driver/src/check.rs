@@ -1,7 +1,7 @@
-//! Tests a driver against the contract, with two real machines.
+//! Tests a machine driver against the driver contract, using two real machines.
 //!
-//! The machines have the tag of an installation that does not exist and do not join, so the check can run beside a live
-//! cluster. It stops at the first broken rule. Whatever happens, it then deletes what it created.
+//! The machines are tagged with an installation that does not exist and never join, so the check can run beside a live
+//! installation. The check stops at the first broken rule, and always deletes what it created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,31 +14,30 @@ use crate::driver::Driver;
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// What the machines are made of, and how long they may take.
+/// The shape, zone and image of the machines that the contract check creates, and its timeout.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The default is the one with the least memory.
+    /// The machine shape. Defaults to the shape with the least memory.
     pub shape: Option<String>,
-    /// The default is the shape's first.
+    /// The zone. Defaults to the first zone of the chosen shape.
     pub zone: Option<String>,
-    /// The default is the driver's first.
+    /// The machine image. Defaults to the driver's first image.
     pub image: Option<String>,
-    /// How long a machine may take to be listed, to run, or to be gone.
+    /// How long to wait for a machine to be listed, to start running, or to be deleted.
     pub timeout: Duration,
 }
 
-/// The result of one rule.
+/// The result of checking one rule of the driver contract.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// What must hold.
+    /// A description of the rule that was checked.
     pub rule: &'static str,
-    /// What was seen instead, if it does not hold.
+    /// How the driver broke the rule, or `None` if it passed.
     pub problem: Option<String>,
-    /// How long the step took.
     pub elapsed: Duration,
 }
 
-/// Reports each step, and returns whether all passed.
+/// Runs the contract check, calls `report` after each step, and returns whether all steps passed.
 pub async fn run(driver: &Driver, options: &Options, report: &mut impl FnMut(Step)) -> bool {
     run_until(driver, options, std::future::pending(), report).await
 }
@@ -53,7 +52,8 @@ pub async fn run_until(
     let cluster = format!("check-{:016x}", Entropy::system().u64());
     let mut check = Check { driver, options, cluster, created: BTreeSet::new() };
     let passed = tokio::select! {
-        // Each token is recorded before its call, so the cleanup finds what an interrupted call left.
+        // Each token is recorded before `create` is called, so the cleanup also finds machines left by an interrupted
+        // call.
         passed = Box::pin(check.rules(report)) => passed.is_some(),
         () = stop => false,
     };
@@ -72,7 +72,7 @@ struct Check<'a> {
     driver: &'a Driver,
     options: &'a Options,
     cluster: String,
-    /// Tokens and ids of what may exist.
+    /// The tokens and ids of the machines that may exist and need cleaning up.
     created: BTreeSet<(String, Option<String>)>,
 }
 
@@ -139,7 +139,7 @@ impl Check<'_> {
         self.record(result).map_err(failed)
     }
 
-    /// One of the two may fail with `conflict`, which Berth retries.
+    /// Sends the same `create` request twice concurrently. One call may fail with `conflict`, which Berth retries.
     async fn create_twice(&mut self, request: &Create) -> Outcome<String> {
         self.created.insert((request.token.clone(), None));
         let (first, second) = tokio::join!(self.driver.create(request), self.driver.create(request));
@@ -205,7 +205,8 @@ impl Check<'_> {
         }
     }
 
-    /// `list` decides if it works, because `delete` may be what is broken.
+    /// Deletes every machine that the check created. Confirms this with `list` if that call works, because `delete` may
+    /// be the broken call.
     async fn clean_up(&self) -> Outcome {
         if self.created.is_empty() {
             return Ok(());
@@ -237,7 +238,7 @@ struct Wait {
 }
 
 impl Wait {
-    /// Pauses, or fails with `problem` after the timeout.
+    /// Sleeps before the next poll, or fails with `problem` once the timeout has passed.
     async fn again(&mut self, problem: String) -> Outcome {
         if self.since.elapsed() >= self.timeout {
             return Err(format!("{problem} after {:?}", self.timeout));
@@ -272,7 +273,7 @@ fn failed(error: Error) -> String {
     format!("error {}: {}", error.code, error.message)
 }
 
-/// Like the tokens of real machines.
+/// Generates a random token in the format that real machines use, which resembles an EC2 instance id.
 fn new_token() -> String {
     format!("i-0{:016x}", Entropy::system().u64())
 }

@@ -1,7 +1,8 @@
-//! Runs a program with a timeout and bounded output.
+//! Runs a child process with a timeout and bounded output.
 //!
-//! The program gets its own process group, which is killed on a timeout or when the future is dropped. What a program
-//! leaves running after it has exited is not killed and not waited for: it may be a machine.
+//! The child gets its own process group, which is killed on a timeout or when the future is dropped. Processes that the
+//! child leaves running after it exits are neither killed nor waited for, because they may be a machine that it
+//! started.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -15,15 +16,15 @@ use tokio::process::Command;
 use crate::contract::Error;
 use crate::limits::{STDERR_BYTES, STDOUT_BYTES};
 
-/// What a program that has exited left.
+/// The exit status and captured output of a child process.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) status: ExitStatus,
-    /// The last [`STDOUT_BYTES`].
+    /// The last [`STDOUT_BYTES`] bytes of standard output.
     pub(crate) stdout: Vec<u8>,
     /// Whether the start of `stdout` was discarded.
     pub(crate) is_truncated: bool,
-    /// The last [`STDERR_BYTES`], trimmed.
+    /// The last [`STDERR_BYTES`] bytes of standard error, with surrounding whitespace trimmed.
     pub(crate) stderr: String,
 }
 
@@ -41,7 +42,7 @@ pub(crate) async fn run(command: &mut Command, input: &[u8], timeout: Duration) 
     };
     let (mut stdout, mut stderr) = (Tail::new(stdout, STDOUT_BYTES), Tail::new(stderr, STDERR_BYTES));
     let pipes = async {
-        // A program need not read its input.
+        // Ignore write errors: the child need not read its input.
         let write = async move { drop(stdin.write_all(input).await) };
         tokio::join!(write, stdout.follow(), stderr.follow());
         std::future::pending().await
@@ -49,7 +50,8 @@ pub(crate) async fn run(command: &mut Command, input: &[u8], timeout: Duration) 
     let exit = tokio::select! {
         // `wait` is cancel safe.
         exit = tokio::time::timeout(timeout, child.wait()) => exit,
-        // What has been read is in the tails.
+        // This branch never completes. Cancelling it loses nothing, because the bytes read so far are in the `Tail`
+        // buffers.
         never = pipes => never,
     };
     let (stderr, _) = stderr.finish();
@@ -66,7 +68,7 @@ pub(crate) async fn run(command: &mut Command, input: &[u8], timeout: Duration) 
     Ok(Output { status, stdout, is_truncated, stderr })
 }
 
-/// Like [`run`], but returns the complete standard output of a program that succeeded, and otherwise an error.
+/// Like [`run`], but returns the complete standard output if the process exits with 0, and an error otherwise.
 pub(crate) async fn succeed(command: &mut Command, input: &[u8], timeout: Duration) -> Result<String, Error> {
     let output = run(command, input, timeout).await?;
     if !output.status.success() {
@@ -81,13 +83,14 @@ pub(crate) async fn succeed(command: &mut Command, input: &[u8], timeout: Durati
 // === impl Output ===
 
 impl Output {
-    /// An `Unknown` error with the exit status and the end of the standard error.
+    /// Builds an `Unknown` error from the exit status and the end of standard error.
     pub(crate) fn failure(&self, what: &str) -> Error {
         Error::unknown(format!("{what} failed ({}){}", self.status, detail(&self.stderr)))
     }
 }
 
-/// A colon and the end of `stderr`, or nothing.
+/// Formats the end of `stderr` as a suffix for an error message, starting with a colon. Returns an empty string if
+/// `stderr` is empty.
 pub(crate) fn detail(stderr: &str) -> String {
     let end = &stderr[stderr.ceil_char_boundary(stderr.len().saturating_sub(600))..];
     if end.is_empty() { String::new() } else { format!(": {end}") }
@@ -97,7 +100,8 @@ fn name(command: &Command) -> String {
     command.as_std().get_program().to_string_lossy().into_owned()
 }
 
-/// Kills a process group when dropped. Its leader must not have been reaped, or the id could be another group's.
+/// Kills a process group when dropped. The group's leader must not have been reaped, or its id could have been reused
+/// by another group.
 struct Group(Option<Pid>);
 
 impl Drop for Group {
@@ -108,7 +112,7 @@ impl Drop for Group {
     }
 }
 
-/// The last bytes of a pipe.
+/// Reads a pipe and retains only its last bytes.
 struct Tail<R> {
     pipe: R,
     bytes: VecDeque<u8>,
@@ -128,9 +132,10 @@ impl<R: AsyncRead + AsFd + Unpin> Tail<R> {
         }
     }
 
-    /// Adds what is in the pipe now. It does not wait for the end, because a background process may hold the pipe open.
+    /// Reads the bytes remaining in the pipe, and returns the retained output and whether it was truncated. Does not
+    /// wait for EOF, because a background process may hold the pipe open.
     fn finish(mut self) -> (Vec<u8>, bool) {
-        // The pipe is non-blocking, and Linux lets it hold 1 MiB at most.
+        // One read is enough: the pipe is non-blocking, and on Linux it holds at most 1 MiB.
         let mut buffer = vec![0; 1 << 20];
         if let Ok(count) = rustix::io::read(&self.pipe, &mut buffer[..]) {
             self.push(&buffer[..count]);

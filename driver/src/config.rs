@@ -1,6 +1,6 @@
-//! The file that `--drivers` names: one TOML table for each driver.
+//! Loads the configuration file given by `--drivers`, which has one TOML table per machine driver.
 //!
-//! Unknown keys are errors, because a misspelt limit would create machines that nobody wanted.
+//! Unknown keys are errors, because a misspelt limit would create unwanted machines.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,28 +15,23 @@ use crate::backend::{Backend, Context};
 use crate::driver::{Driver, Verb};
 use crate::{exec, libvirt, limits, local, ssh, validate};
 
-/// The configured drivers. The default is none.
+/// The configured machine drivers. Empty by default.
 #[derive(Clone, Debug, Default)]
 pub struct Drivers(Arc<[Driver]>);
 
-/// Why drivers could not be loaded.
+/// An error from loading the driver configuration file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file could not be read.
     #[error("cannot read {path}")]
     Read {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// Its content is wrong.
     #[error("{path} is invalid: {problem}")]
     Invalid {
-        /// The file.
         path: PathBuf,
-        /// What is wrong, and in which driver.
+        /// A description of the problem, including the name of the affected driver.
         problem: String,
     },
 }
@@ -44,7 +39,7 @@ pub enum ConfigError {
 // === impl Drivers ===
 
 impl Drivers {
-    /// Reads the file. It runs no driver and creates nothing.
+    /// Loads the drivers from a configuration file, without running any driver or creating anything.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
         let unreadable = |source| ConfigError::Read { path: file.to_owned(), source };
         let text = std::fs::read_to_string(file).map_err(unreadable)?;
@@ -66,18 +61,17 @@ impl Drivers {
         Self(backends.into_iter().enumerate().map(driver).collect())
     }
 
-    /// All drivers, ordered by name.
+    /// Returns all drivers, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = &Driver> {
         self.0.iter()
     }
 
-    /// The driver with this name.
     pub fn get(&self, name: &str) -> Option<&Driver> {
         self.iter().find(|driver| driver.name == name)
     }
 
     fn parse(text: &str, base: &Path) -> Result<Self, String> {
-        // The error's own text would quote the line, which may have a password.
+        // Build a custom message, because the TOML error's text would quote the line, which may contain a password.
         let tables: BTreeMap<String, toml::Value> = toml::from_str(text).map_err(|error| {
             let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
             format!("line {}: {}", before.split('\n').count(), error.message())
@@ -104,7 +98,8 @@ impl Drivers {
 // === impl Driver ===
 
 impl Driver {
-    /// An `exec` driver with default settings. A relative path is relative to the working directory.
+    /// Creates an `exec` driver with default settings. A relative `program` path is resolved from the working
+    /// directory.
     pub fn program(program: &Path, arguments: Vec<String>) -> Self {
         let name = "check".to_owned();
         let base = std::env::current_dir().unwrap_or_else(|_| "/".into());
@@ -122,7 +117,7 @@ impl Driver {
     }
 }
 
-/// The keys that all kinds have.
+/// The configuration keys that all kinds of driver share.
 #[derive(Deserialize)]
 struct Common {
     kind: String,

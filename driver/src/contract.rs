@@ -12,64 +12,62 @@ pub const CLUSTER_TAG: &str = "berth:cluster";
 pub mod feature {
     /// The driver implements `console`.
     pub const CONSOLE: &str = "console";
-    /// Its machines may have a [`Notice`](super::Notice).
+    /// The driver's machines may carry an interruption [`Notice`](super::Notice).
     pub const NOTICES: &str = "notices";
-    /// Its machines run the launch template's user data.
+    /// The driver's machines run the launch template's user data.
     pub const USER_DATA: &str = "userData";
 }
 
-/// What a driver offers.
+/// The result of `describe`: the shapes, images and features that a driver offers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Description {
-    /// The implementation's name.
+    /// The name of the driver implementation.
     pub name: String,
-    /// The implementation's version.
+    /// The version of the driver implementation.
     #[serde(default)]
     pub version: String,
-    /// One entry for each shape and zone.
+    /// The available machine shapes, with one entry per combination of shape and zone.
     pub shapes: Vec<Shape>,
-    /// Image names. The first is the default.
+    /// The names of the available machine images. The first is the default.
     #[serde(default)]
     pub images: Vec<String>,
-    /// See [`feature`]. Unknown values are ignored.
+    /// The optional features that the driver supports; see [`feature`]. Unknown values are ignored.
     #[serde(default)]
     pub features: Vec<String>,
 }
 
-/// A kind of machine.
+/// A machine size that a driver offers, comparable to an EC2 instance type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Unique in its zone.
+    /// The shape's name, which is unique within its zone.
     pub name: String,
-    /// vCPUs.
+    /// The number of vCPUs.
     pub cpu: f64,
-    /// Memory.
     #[serde(rename = "memMiB")]
     pub mem_mib: u32,
-    /// Zero if unknown.
+    /// The disk size in GiB, or 0 if unknown.
     #[serde(default, rename = "diskGiB")]
     pub disk_gib: u32,
-    /// GPUs.
     #[serde(default)]
     pub gpus: u32,
-    /// `x86_64` or `arm64`.
+    /// The CPU architecture: `x86_64` or `arm64`.
     #[serde(default = "default_architecture")]
     pub arch: String,
-    /// `None` for any zone.
+    /// The zone that offers this shape, or `None` if every zone does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Relative to the driver's other shapes.
+    /// The price, relative to the driver's other shapes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price: Option<f64>,
-    /// How many machines of it can exist.
+    /// The maximum number of machines of this shape, if there is a limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
 }
 
-/// A request for one machine.
+/// A request to create one machine.
 ///
-/// Before a backend sees it, `token` is checked to be 1 to 63 letters, digits and hyphens that do not start with a hyphen.
-/// All other text may come from users, and must be quoted.
+/// Before a backend sees the request, `token` is checked to be 1 to 63 letters, digits and hyphens, not starting with a
+/// hyphen. All other text may come from users, and must be quoted.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Create {
@@ -81,14 +79,14 @@ pub struct Create {
     pub shape: String,
     /// The zone in which the host joins.
     pub zone: String,
-    /// One of [`Description::images`], or empty if there are none.
+    /// The machine image: one of [`Description::images`], or empty if the driver has no images.
     pub image: String,
-    /// The launch template's user data. `exec` sends it as a part of its own `userData`.
+    /// The launch template's user data. The `exec` driver sends it as part of the `userData` field that it generates.
     #[serde(skip)]
     pub user_data: Vec<u8>,
-    /// Includes [`CLUSTER_TAG`].
+    /// The machine's tags, which include [`CLUSTER_TAG`].
     pub tags: BTreeMap<String, String>,
-    /// How the machine becomes a host.
+    /// The settings with which the machine joins the installation as a host.
     pub join: Join,
 }
 
@@ -98,38 +96,37 @@ pub struct Create {
 pub struct Join {
     /// The controllers' addresses, as HOST:PORT. Empty in a contract check, whose machines do not join.
     pub controllers: Vec<String>,
-    /// The pin of the installation's CA.
+    /// The fingerprint of the installation's CA, which the host uses to verify the controllers.
     pub ca_pin: String,
     /// The join token, which is a secret.
     pub token: String,
-    /// The ECS cluster.
+    /// The ECS cluster that the host joins.
     pub cluster: String,
-    /// `None` for the installation's own region.
+    /// The region that the host joins, or `None` for the installation's default region.
     pub region: Option<String>,
     /// The container instance's attributes.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// A machine as its driver sees it.
+/// A machine as reported by its driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// The driver's own identifier.
+    /// The identifier that the driver assigned to the machine.
     pub id: String,
-    /// The token with which it was created. May be empty if the machine is gone.
+    /// The token with which the machine was created. May be empty if the machine does not exist.
     #[serde(default)]
     pub token: String,
-    /// Its state.
     pub state: State,
-    /// Its IP address or host name.
+    /// The machine's IP address or host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Why it is in this state.
+    /// The driver's explanation of the machine's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The tags with which it was created.
+    /// The tags with which the machine was created.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Set if the machine is about to be taken away.
+    /// Set if the machine is about to be interrupted, for example for maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<Notice>,
 }
@@ -138,55 +135,54 @@ pub struct Machine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Being created or booting.
+    /// The machine is being created or is booting.
     Starting,
-    /// Powered on. It may not have joined yet.
+    /// The machine is powered on. It may not have joined yet.
     Running,
-    /// Being powered off or deleted.
+    /// The machine is being powered off or deleted.
     Stopping,
-    /// Powered off, and not deleted.
+    /// The machine is powered off, but not deleted.
     Stopped,
-    /// It does not exist.
+    /// The machine does not exist.
     Gone,
 }
 
 /// A warning that a machine will be interrupted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// `interruption` or `maintenance`.
+    /// The kind of notice: `interruption` or `maintenance`.
     pub kind: String,
-    /// Unix seconds.
+    /// The time of the interruption, in Unix seconds.
     pub deadline: i64,
 }
 
-/// A failed call.
+/// The error from a failed driver call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 #[error("{message}")]
 pub struct Error {
-    /// Its class.
     pub code: Code,
-    /// Shown in activities and events.
+    /// The error text, which is shown in scaling activities and events.
     #[serde(default)]
     pub message: String,
-    /// Seconds until the earliest retry.
+    /// The minimum number of seconds to wait before retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u32>,
 }
 
-/// The class of a failed call.
+/// The category of a driver error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Code {
-    /// This shape is sold out in this zone.
+    /// The provider has no capacity for the requested shape in the requested zone.
     Capacity,
-    /// No more machines are allowed.
+    /// The quota of machines has been reached.
     Quota,
     /// The driver's credentials were rejected.
     Auth,
-    /// The request cannot succeed until it changes.
+    /// The request is invalid, so retrying it unchanged cannot succeed.
     Invalid,
-    /// Too many calls.
+    /// The call was rate-limited.
     Throttled,
     /// The machine is in a state that forbids the call.
     Conflict,
@@ -207,7 +203,7 @@ impl Description {
 // === impl Create ===
 
 impl Create {
-    /// The arguments of `berth join`. The join token is not among them: pass it as `BERTH_JOIN_TOKEN`.
+    /// Returns the arguments for `berth join`. They omit the join token: pass it as `BERTH_JOIN_TOKEN`.
     pub fn join_arguments(&self) -> Vec<String> {
         let mut arguments = vec![
             format!("--controllers={}", self.join.controllers.join(",")),
@@ -224,7 +220,7 @@ impl Create {
 // === impl Machine ===
 
 impl Machine {
-    /// A machine without address, reason, tags and notice.
+    /// Creates a `Machine` with no address, reason, tags or notice.
     pub fn new(id: impl Into<String>, token: impl Into<String>, state: State) -> Self {
         let (id, token) = (id.into(), token.into());
         Self { id, token, state, address: None, reason: None, tags: BTreeMap::new(), notice: None }
@@ -235,7 +231,7 @@ impl Machine {
         Self::new(id, "", State::Gone)
     }
 
-    /// Whether the installation with this id owns it.
+    /// Returns whether the machine is tagged as owned by the installation with the id `cluster`.
     pub fn belongs_to(&self, cluster: &str) -> bool {
         self.tags.get(CLUSTER_TAG).is_some_and(|owner| owner == cluster)
     }
@@ -244,12 +240,12 @@ impl Machine {
 // === impl Error ===
 
 impl Error {
-    /// An error without a retry time.
+    /// Creates an error with no `retry_after`.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), retry_after: None }
     }
 
-    /// An error after which the outcome is not known.
+    /// Creates an error for a call whose outcome is unknown.
     pub fn unknown(message: impl Into<String>) -> Self {
         Self::new(Code::Unknown, message)
     }

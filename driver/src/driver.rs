@@ -1,4 +1,4 @@
-//! One configured driver. Every call gets its timeout here, and every result is validated here.
+//! A configured machine driver. Applies a timeout to every call and validates every result.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,8 @@ use crate::backend::Backend;
 use crate::contract::{Code, Create, Description, Error, Machine, State};
 use crate::validate;
 
-/// A table of the configuration file. Dropping the future of a call kills the programs that the call is running.
+/// A machine driver, configured by one table of the configuration file. Dropping the future of a call kills the
+/// processes that the call is running.
 #[derive(Clone)]
 pub struct Driver {
     pub(crate) name: String,
@@ -22,48 +23,42 @@ pub struct Driver {
     pub(crate) backend: Arc<dyn Backend>,
 }
 
-/// The calls of a driver.
+/// The operations of a machine driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verb {
-    /// [`Driver::describe`].
     Describe,
-    /// [`Driver::create`].
     Create,
-    /// [`Driver::list`].
     List,
-    /// [`Driver::get`].
     Get,
-    /// [`Driver::delete`].
     Delete,
-    /// [`Driver::console`].
     Console,
 }
 
 // === impl Driver ===
 
 impl Driver {
-    /// The name of its table.
+    /// Returns the name of the driver's table in the configuration file.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// `local`, `libvirt`, `ssh` or `exec`.
+    /// Returns the kind of driver: `local`, `libvirt`, `ssh` or `exec`.
     pub fn kind(&self) -> &'static str {
         self.kind
     }
 
-    /// Whether groups use it when they name none.
+    /// Returns whether this driver is used by Auto Scaling groups that do not name a driver.
     pub fn is_default(&self) -> bool {
         self.is_default
     }
 
-    /// Shape names by EC2 instance type.
+    /// Returns the map from EC2 instance types to the driver's shape names.
     pub fn instance_types(&self) -> &BTreeMap<String, String> {
         &self.instance_types
     }
 
-    /// After this time a call fails with [`Code::Unknown`].
+    /// Returns the time after which a call of `verb` fails with [`Code::Unknown`].
     pub fn timeout(&self, verb: Verb) -> Duration {
         self.timeouts.get(&verb).copied().unwrap_or(match verb {
             Verb::Create | Verb::Delete => Duration::from_secs(300),
@@ -71,13 +66,13 @@ impl Driver {
         })
     }
 
-    /// Its shapes, images and features.
+    /// Returns the driver's shapes, images and features.
     pub async fn describe(&self) -> Result<Description, Error> {
         let check = |description| validate::description(&description).map(|()| description);
         self.call(Verb::Describe, self.backend.describe(), check).await
     }
 
-    /// Creates a machine, or returns the one that has this token.
+    /// Creates a machine, or returns the existing machine with the request's token.
     pub async fn create(&self, request: &Create) -> Result<Machine, Error> {
         validate::token(&request.token)?;
         let check = |mut machine: Machine| {
@@ -89,19 +84,19 @@ impl Driver {
             (machine.token == request.token).then_some(machine).ok_or(other)
         };
         let created = self.call(Verb::Create, self.backend.create(request), check).await;
-        // A program may print its request when it fails.
+        // Redact the join token from the error, because a failing driver may print its request.
         created.map_err(|error| match request.join.token.as_str() {
             "" => error,
             secret => Error { message: error.message.replace(secret, "***"), ..error },
         })
     }
 
-    /// The machines of the installation with this id.
+    /// Returns the machines that belong to the installation with the id `cluster`.
     pub async fn list(&self, cluster: &str) -> Result<Vec<Machine>, Error> {
         self.call(Verb::List, self.backend.list(cluster), |all| validate::machines(all, cluster)).await
     }
 
-    /// One machine. If it does not exist, its state is [`State::Gone`].
+    /// Returns the machine with this id. If it does not exist, its state is [`State::Gone`].
     pub async fn get(&self, id: &str) -> Result<Machine, Error> {
         let check = |mut machine: Machine| {
             validate::machine(&mut machine)?;
@@ -111,13 +106,14 @@ impl Driver {
         self.call(Verb::Get, self.backend.get(id), check).await
     }
 
-    /// Deletes a machine, or what an interrupted `create` left. Repeat it until it returns [`State::Gone`].
+    /// Deletes a machine, or anything that an interrupted `create` left behind. Call it repeatedly until it returns
+    /// [`State::Gone`].
     pub async fn delete(&self, id: Option<&str>, token: &str) -> Result<State, Error> {
         validate::token(token)?;
         self.call(Verb::Delete, self.backend.delete(id, token), Ok).await
     }
 
-    /// The end of a machine's boot log. Empty if the driver has none.
+    /// Returns the end of a machine's boot log, or an empty string if the driver has no log.
     pub async fn console(&self, id: Option<&str>, token: &str) -> Result<String, Error> {
         validate::token(token)?;
         self.call(Verb::Console, self.backend.console(id, token), |text| Ok(validate::console(&text))).await

@@ -25,7 +25,7 @@ use reply::{Console, Deleted, Page, Reply};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Settings {
     pub(crate) program: PathBuf,
-    /// They precede the verb.
+    /// Arguments passed to the driver executable before the verb.
     #[serde(default)]
     pub(crate) arguments: Vec<String>,
     #[serde(default)]
@@ -51,7 +51,8 @@ impl Exec {
     async fn call<T: DeserializeOwned>(&self, verb: &str, request: Value) -> Result<T, Error> {
         let Settings { program, arguments, environment } = &self.settings;
         let mut command = Command::new(program);
-        // The controller's own settings include secrets, and would configure a `berth` that the program runs.
+        // Remove the controller's `BERTH_*` variables: they include secrets, and would configure any `berth` command
+        // that the driver runs.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"BERTH_"))
         {
@@ -59,7 +60,7 @@ impl Exec {
         }
         command.args(arguments).arg(verb).current_dir(&self.context.base);
         command.env("BERTH_DRIVER", &self.context.name).envs(environment);
-        // `Driver` applies the verb's timeout.
+        // No timeout here, because `Driver` applies the timeout for each verb.
         let output = child::run(&mut command, format!("{request}\n").as_bytes(), Duration::MAX).await?;
         match reply::parse(&output.stdout, output.is_truncated) {
             Reply::Error(error) => Err(error),

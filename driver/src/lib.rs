@@ -1,8 +1,8 @@
-//! Machine drivers: what creates, lists and deletes the machines of Auto Scaling groups.
+//! Machine drivers, which create, list and delete the machines of Auto Scaling groups.
 //!
-//! [`Drivers`] is the operator's configuration file, and a [`Driver`] is one table of it. Each call has a timeout, and its
-//! result is validated. A driver stores nothing in the controller, because any controller may become the leader.
-//! `docs/drivers.md` describes the contract.
+//! [`Drivers`] represents the operator's configuration file, and a [`Driver`] one table in it. Each call has a timeout,
+//! and its result is validated. A driver stores nothing in the controller, because any controller may become the
+//! leader. `docs/drivers.md` describes the contract.
 #![forbid(unsafe_code)]
 
 mod backend;

@@ -1,8 +1,8 @@
-//! The `libvirt` driver: virtual machines, through `virsh`.
+//! The `libvirt` driver, which manages virtual machines through `virsh`.
 //!
-//! A machine is a domain named after its token, and the volumes `TOKEN.berth.*`. The domain has the tags. It is defined
-//! first and undefined last, so `list` finds whatever an interrupted call left, and repeating a call completes it. Files
-//! are reached only as volumes of a storage pool, so the hypervisor can be remote.
+//! A machine consists of a domain named after its token, and the volumes `TOKEN.berth.*`. The domain holds the tags. It
+//! is defined first and undefined last, so `list` finds anything that an interrupted call left behind, and repeating
+//! the call completes it. Files are accessed only as volumes of a storage pool, so the hypervisor can be remote.
 
 mod domain;
 mod settings;
@@ -22,7 +22,8 @@ use domain::{Domain, Files, Record};
 pub(crate) use settings::Settings;
 use virsh::Virsh;
 
-/// A step fails if an overlapping call is in the middle of it. The next attempt finds it done.
+/// How many times an operation is attempted. A step fails if a concurrent call is in the middle of the same step, and
+/// the next attempt then finds it done.
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SEED_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,10 +33,10 @@ pub(crate) struct Libvirt {
     virsh: Virsh,
 }
 
-/// The volume that a machine's disk is an overlay of.
+/// The base image volume, on which a machine's disk is an overlay.
 struct Base<'a> {
     volume: &'a str,
-    /// On the hypervisor.
+    /// The directory on the hypervisor that contains the base volume.
     directory: PathBuf,
     capacity_bytes: u64,
 }
@@ -80,7 +81,7 @@ impl Libvirt {
         Ok(())
     }
 
-    /// Does the steps that are missing between nothing and a running domain.
+    /// Performs whichever steps are still missing to create and start the machine's domain.
     async fn converge(&self, request: &Create) -> Result<Machine, Error> {
         let name = request.token.as_str();
         let existing = self.virsh.domain(name).await?;
@@ -98,7 +99,7 @@ impl Libvirt {
         let unknown = || Error::new(Code::Invalid, format!("the driver has no shape {:?}", request.shape));
         let shape = self.settings.shapes.get(&request.shape).ok_or_else(unknown)?;
         let (base, files) = (self.base(&request.image).await?, Files::of(name));
-        // The directory is private, because the seed contains the join token.
+        // The scratch directory is private, because the cloud-init seed disk contains the join token.
         let scratch = scratch()?;
         let seed = self.seed(request, scratch.path()).await?;
         if !is_defined {
@@ -118,7 +119,7 @@ impl Libvirt {
         if !volumes.contains(&files.seed) {
             self.virsh.create_volume(&files.seed, 0, &["--format", "raw"]).await?;
         }
-        // Always, because an earlier upload may be incomplete.
+        // Always upload the seed disk, because an earlier upload may be incomplete.
         self.virsh.on_volume("vol-upload", &files.seed, &["--file", &seed]).await?;
         self.virsh.run(&["autostart", "--domain", &domain::uuid(name)]).await?;
         self.virsh.run(&["start", "--domain", name]).await?;
@@ -154,7 +155,8 @@ impl Libvirt {
         if domain.as_ref().is_some_and(Domain::is_active) {
             self.virsh.run(&["destroy", "--domain", &domain::uuid(name)]).await?;
         }
-        // libvirt writes and rotates the console log without telling the pool.
+        // Refresh the storage pool first, because libvirt writes and rotates the console log without updating the
+        // pool's volume list.
         let prefix = Files::prefix(name);
         for volume in self.virsh.refreshed_volumes().await?.iter().filter(|it| it.starts_with(&prefix)) {
             self.virsh.on_volume("vol-delete", volume, &[]).await?;
@@ -177,7 +179,7 @@ impl Libvirt {
 #[async_trait]
 impl Backend for Libvirt {
     async fn describe(&self) -> Result<Description, Error> {
-        // A wrong URI or pool is reported before the first machine is needed.
+        // List the volumes so that a wrong URI or pool is reported before the first machine is needed.
         self.virsh.volumes().await?;
         Ok(Description {
             name: "libvirt".to_owned(),
@@ -245,7 +247,7 @@ fn scratch() -> Result<tempfile::TempDir, Error> {
     directory.map_err(|error| Error::unknown(format!("cannot create a temporary directory: {error}")))
 }
 
-/// Returns the file's path.
+/// Writes a file into `directory` and returns its path.
 async fn write(directory: &Path, name: &str, content: &[u8]) -> Result<String, Error> {
     let path = directory.join(name).display().to_string();
     match tokio::fs::write(&path, content).await {

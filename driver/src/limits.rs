@@ -1,32 +1,33 @@
-//! Limits on what drivers return. A result over a limit is an error, unless the limit says otherwise.
+//! Limits on the results of machine drivers. Exceeding a limit is an error, unless its documentation specifies
+//! otherwise.
 
-/// The standard output of a program. Only its end is retained.
+/// The maximum amount of a child process's standard output that is retained. Earlier output is discarded.
 pub(crate) const STDOUT_BYTES: usize = 8 << 20;
-/// The standard error of a program. Only its end is retained.
+/// The maximum amount of a child process's standard error that is retained. Earlier output is discarded.
 pub(crate) const STDERR_BYTES: usize = 16 << 10;
-/// A console log. Only its end is retained.
+/// The maximum size of a machine's console log. Only the end of a longer log is retained.
 pub(crate) const CONSOLE_BYTES: usize = 64 << 10;
-/// An error message or a reason. Longer ones are truncated.
+/// The maximum length of an error message or a state reason. Longer text is truncated.
 pub(crate) const MESSAGE_BYTES: usize = 1024;
-/// `retryAfter`. Larger values are reduced.
+/// The maximum value of `retryAfter`. Larger values are clamped.
 pub(crate) const RETRY_AFTER_S: u32 = 3600;
-/// Ids, addresses, and the names of shapes, zones, images and features.
+/// The maximum length of ids, addresses, and the names of shapes, zones, images and features.
 pub(crate) const NAME_BYTES: usize = 255;
-/// A token is a host name's label.
+/// The maximum length of a machine's token, which must be a valid host name label.
 pub(crate) const TOKEN_BYTES: usize = 63;
-/// Entries of `shapes`. They are stored in the replicated state.
+/// The maximum number of entries in `shapes`, which are stored in the replicated state.
 pub(crate) const SHAPES: usize = 2000;
-/// Entries of `images`, and of `features`.
+/// The maximum number of entries in `images`, and in `features`.
 pub(crate) const IMAGES: usize = 200;
-/// Machines of one `list`, over all pages.
+/// The maximum number of machines that one `list` call returns, over all pages.
 pub(crate) const MACHINES: usize = 20_000;
-/// Pages of one `list`.
+/// The maximum number of pages of one `list` call.
 pub(crate) const PAGES: usize = 2000;
-/// A `nextToken`.
+/// The maximum length of a `nextToken`.
 pub(crate) const PAGE_TOKEN_BYTES: usize = 8192;
-/// Tags of a machine.
+/// The maximum number of tags on a machine.
 pub(crate) const TAGS: usize = 200;
-/// A tag's key and value together.
+/// The maximum combined length of a tag's key and value.
 pub(crate) const TAG_BYTES: usize = 2048;
-/// Drivers of one configuration file.
+/// The maximum number of drivers in the configuration file.
 pub(crate) const DRIVERS: usize = 32;

@@ -1,7 +1,8 @@
-//! The `local` driver: each machine is a set of namespaces on this computer, with its own Docker engine, agent and proxy.
+//! The `local` driver: each machine is a set of Linux namespaces on this computer, with its own Docker daemon, agent
+//! and proxy.
 //!
-//! All state is in one directory, which the controllers of this computer share and lock. The machines share the kernel and
-//! the file system with the computer, so user data is never run.
+//! All state is in one directory, which the controllers on this computer share and lock. The machines share the kernel
+//! and the file system with the computer, so user data is never run.
 
 mod init;
 mod network;
@@ -22,10 +23,11 @@ use crate::{child, shape, validate};
 pub use network::Subnet;
 use store::{Record, Store};
 
-/// The only image: this computer's own programs.
+/// The name of the only image. Local machines run this computer's own binaries.
 const IMAGE: &str = "host";
 
-/// Name, vCPUs and MiB of EC2's t3 sizes, which m5.large and m5.xlarge also have.
+/// The name, vCPUs and MiB of memory of each default shape. They match EC2's t3 sizes, two of which equal m5.large and
+/// m5.xlarge.
 const DEFAULT_SHAPES: [(&str, f64, u32); 5] = [
     ("micro", 2.0, 1024),
     ("small", 2.0, 2048),
@@ -34,7 +36,7 @@ const DEFAULT_SHAPES: [(&str, f64, u32); 5] = [
     ("xlarge", 4.0, 16_384),
 ];
 
-/// What must be installed, with Debian's package.
+/// The binaries that must be installed, each with the Debian package that provides it.
 const PROGRAMS: [(&str, &str); 7] = [
     ("dockerd", "docker.io"),
     ("docker", "docker.io"),
@@ -45,10 +47,11 @@ const PROGRAMS: [(&str, &str); 7] = [
     ("unshare", "util-linux"),
 ];
 
-/// For one command that configures the kernel.
+/// The timeout for one command that configures the kernel.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Says why this process cannot create machines.
+/// Checks that this process can create local machines: it needs root, several binaries and permission to create
+/// namespaces.
 pub async fn check_requirements() -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return Err("the local driver needs root".to_owned());
@@ -65,7 +68,7 @@ pub async fn check_requirements() -> Result<(), String> {
     created.map(drop).map_err(|error| format!("the local driver cannot create namespaces: {error}"))
 }
 
-/// Creates the network of the machines in `directory`, and retains it while there are none. The error is
+/// Creates the network for the machines in `directory`, and retains it even while there are no machines. Fails with
 /// [`Code::Conflict`] if the subnet is in use.
 pub async fn pin_network(directory: &Path, subnet: Subnet) -> Result<(), Error> {
     let store = Store::new(directory);
@@ -166,7 +169,8 @@ impl Local {
         if let Some(max) = shape.max.filter(|max| alike >= *max as usize) {
             return Err(Error::new(Code::Capacity, format!("max of shape {} is {max}", shape.name)));
         }
-        // Not the lowest free one, so that a replacement seldom gets the address of its predecessor.
+        // Start from a hash of the token rather than the lowest free address, so that a replacement machine rarely gets
+        // its predecessor's address.
         let start = request.token.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
         let mut hosts = network::HOSTS.chain(network::HOSTS).skip(usize::from(start) % network::HOSTS.len());
         let host = hosts.find(|host| others.iter().all(|other| other.host != *host));
@@ -234,7 +238,7 @@ impl Backend for Local {
     }
 }
 
-/// The record goes last, so that an interrupted deletion is still listed.
+/// Deletes a machine. Its record is removed last, so that the machine is still listed if the deletion is interrupted.
 async fn delete(store: &Store, subnet: Subnet, token: &str) -> Result<State, Error> {
     if !store.directory().exists() {
         return Ok(State::Gone);
@@ -249,7 +253,7 @@ async fn delete(store: &Store, subnet: Subnet, token: &str) -> Result<State, Err
         }
         network::detach(record.subnet, store.directory(), record.host).await?;
     }
-    // Removing images takes long, and need not delay other machines.
+    // Release the lock first: removing the machine's images is slow, and should not delay other machines.
     drop(lock);
     if record.is_some() {
         let mut remove = Command::new("rm");

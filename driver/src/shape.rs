@@ -1,4 +1,4 @@
-//! Shapes as the configuration file has them.
+//! Machine shapes as defined in the driver configuration file.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use serde::Deserialize;
 
 use crate::contract::Shape;
 
-/// `[DRIVER.shapes.NAME]`.
+/// A `[DRIVER.shapes.NAME]` table of the configuration file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Table {
-    /// vCPUs.
+    /// The number of vCPUs.
     pub(crate) cpu: f64,
     pub(crate) memory_mib: u32,
     #[serde(default)]
@@ -19,14 +19,14 @@ pub(crate) struct Table {
     pub(crate) gpus: u32,
     #[serde(default = "own_architecture")]
     pub(crate) arch: String,
-    /// Empty for any zone.
+    /// The zones that offer this shape. Empty means every zone.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
     pub(crate) price: Option<f64>,
     pub(crate) max: Option<u32>,
 }
 
-/// One entry for each shape and zone.
+/// Expands the configured shapes into one `Shape` per combination of shape and zone.
 pub(crate) fn list(tables: &BTreeMap<String, Table>) -> Vec<Shape> {
     let entries = tables.iter().flat_map(|(name, table)| {
         let any_zone = table.zones.is_empty().then_some(None);
@@ -45,7 +45,7 @@ pub(crate) fn list(tables: &BTreeMap<String, Table>) -> Vec<Shape> {
     entries.collect()
 }
 
-/// This computer's architecture, as ECS spells it.
+/// Returns this computer's CPU architecture, spelled as ECS does.
 pub(crate) fn own_architecture() -> String {
     std::env::consts::ARCH.replace("aarch64", "arm64")
 }

@@ -1,7 +1,8 @@
 //! The `ssh` driver: a pool of existing machines, which are claimed instead of created.
 //!
-//! A claim is stored on the machine, and only the machine decides whether it is free. A machine that does not respond is
-//! never claimed, and never reported as gone. A machine's id is `NAME/TOKEN`, so each use has a new one.
+//! A claim is stored on the machine, and only the machine decides whether it is free. A machine that does not respond
+//! is never claimed, and never reported as deleted. A machine's id is `NAME/TOKEN`, so it gets a new id each time it is
+//! claimed.
 
 mod connection;
 mod settings;
@@ -24,12 +25,13 @@ use connection::{Claim, Connection, Failure, Status};
 use settings::Member;
 pub(crate) use settings::Settings;
 
-/// Connections of one call. With the largest pool unreachable, four rounds of connection timeouts fit into `list`'s.
+/// The maximum number of concurrent SSH connections per call. If the largest allowed pool is unreachable, four rounds
+/// of connection timeouts still fit within the timeout of `list`.
 const CONNECTIONS: usize = 64;
-/// A wake-on-LAN packet can be lost, so `power_on` is repeated.
+/// The interval at which `power_on` is repeated, because a wake-on-LAN packet can be lost.
 const POWER_ON_INTERVAL: Duration = Duration::from_secs(10);
 const BOOT_POLL: Duration = Duration::from_secs(1);
-/// Machines that an error message names.
+/// The maximum number of machines listed in one error message.
 const NAMED: usize = 4;
 
 pub(crate) struct Ssh {
@@ -39,12 +41,12 @@ pub(crate) struct Ssh {
     options: bootstrap::Options,
     runs_user_data: bool,
     boot_timeout: Duration,
-    /// When each machine was last powered on, and for which token. It only orders the candidates, so that calls boot
-    /// machines in parallel and pass over one that does not boot.
+    /// When each machine was last powered on, and for which token. Used only to order the candidates, so that
+    /// concurrent calls boot different machines and skip a machine that fails to boot.
     woken: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
-/// What each machine reported.
+/// Each machine of the pool with its reported status, or the error from querying it.
 type Survey<'a> = Vec<(&'a Member, Result<Status, Failure>)>;
 
 // === impl Ssh ===
@@ -63,14 +65,15 @@ impl Ssh {
         })
     }
 
-    /// In the order of the configuration.
+    /// Queries the status of every machine in the pool. The results are in configuration order.
     async fn survey(&self) -> Survey<'_> {
         let probes: Vec<_> = self.members.iter().map(|member| self.connection.status(member)).collect();
         let statuses: Vec<_> = futures::stream::iter(probes).buffered(CONNECTIONS).collect().await;
         self.members.iter().zip(statuses).collect()
     }
 
-    /// The machine that an id names. For a name that is no longer configured, the one that has the token's claim.
+    /// Finds the machine named in `id`. If that name is not in the configuration, finds the machine claimed for
+    /// `token`.
     async fn find(&self, id: Option<&str>, token: &str) -> Option<&Member> {
         let name = id.and_then(|id| id.split_once('/')).map(|(name, _)| name);
         match self.members.iter().find(|member| Some(member.name.as_str()) == name) {
@@ -79,7 +82,7 @@ impl Ssh {
         }
     }
 
-    /// The script to run before the join, in base64, or nothing.
+    /// Returns the user data script to run before the join, in base64, or an empty string if there is none to run.
     fn user_data(&self, request: &Create) -> Result<String, Error> {
         if !self.runs_user_data {
             return Ok(String::new());
@@ -92,7 +95,7 @@ impl Ssh {
         Ok(STANDARD.encode(script))
     }
 
-    /// `None` if the machine is not free after all.
+    /// Claims a machine for the request. Returns `None` if the machine turns out not to be free.
     async fn claim(
         &self,
         member: &Member,
@@ -110,7 +113,8 @@ impl Ssh {
         }
     }
 
-    /// Takes the machine that is booting for this token, or else the one that was powered on least recently.
+    /// Removes and returns the next candidate to power on: the machine already booting for this token, or else the one
+    /// powered on least recently.
     fn next_to_wake<'a>(&self, candidates: &mut Vec<&'a Member>, token: &str) -> Option<&'a Member> {
         let mut woken = self.woken.lock();
         let rank = |member: &Member| match woken.get(&member.name) {
@@ -133,7 +137,7 @@ impl Ssh {
             }
             match self.connection.status(member).await {
                 Ok(_) => return Ok(()),
-                // While it boots, sshd may also reject logins.
+                // Retry on any error, because sshd may also reject logins while the machine boots.
                 Err(_) if Instant::now() < deadline => sleep(BOOT_POLL).await,
                 Err(failure) => {
                     let Error { code, message, .. } = failure.into();
@@ -149,7 +153,7 @@ impl Ssh {
     async fn release(&self, member: &Member, token: &str) -> Result<(), Error> {
         let powers_off = member.power_off.is_some();
         let status = match self.connection.release(member, token, powers_off).await {
-            // Whether an earlier call released it or it lost its power, only the machine can tell.
+            // Wake the machine, because only it can report whether an earlier call released it or it just lost power.
             Err(Failure::Unreachable(_)) if member.power_on.is_some() => {
                 self.wake(member).await?;
                 self.connection.release(member, token, powers_off).await?
@@ -209,7 +213,7 @@ impl Backend for Ssh {
                 problems.push(error);
                 continue;
             }
-            // Booting takes minutes, in which another call may have claimed a machine for this token.
+            // Check again: booting takes minutes, during which another call may have claimed a machine for this token.
             let member = holder(&self.survey().await, &request.token).unwrap_or(member);
             if let Some(machine) = self.claim(member, request, true).await? {
                 return Ok(machine);
@@ -225,7 +229,8 @@ impl Backend for Ssh {
         for (member, status) in self.survey().await {
             match status {
                 Ok(status) => machines.extend(machine(member, status).filter(|it| it.belongs_to(cluster))),
-                // This is how a free machine looks. For a claimed one, `get` and `delete` report the failure.
+                // A free machine with a `power_on` command is normally off, so it is expected to be unreachable. If it
+                // is claimed, `get` and `delete` report the failure.
                 Err(Failure::Unreachable(_)) if member.power_on.is_some() => {}
                 Err(failure) => problems.push(failure.into()),
             }
@@ -245,8 +250,8 @@ impl Backend for Ssh {
         Ok(found.map_or_else(|| Machine::gone(id), |machine| Machine { id: id.to_owned(), ..machine }))
     }
 
-    /// Without an id, it searches the machines that respond. A claim on another one stays there, so that machine is not
-    /// reused; when it responds again, `list` shows it as an orphan.
+    /// Releases a machine. Without an id, searches only the machines that respond. A claim on an unreachable machine
+    /// remains, so that machine is not reused; when it responds again, `list` shows it as an orphan.
     async fn delete(&self, id: Option<&str>, token: &str) -> Result<State, Error> {
         if let Some(member) = self.find(id, token).await {
             self.release(member, token).await?;
@@ -269,14 +274,14 @@ fn holder<'a>(survey: &Survey<'a>, token: &str) -> Option<&'a Member> {
     })
 }
 
-/// `None` without a claim.
+/// Converts a pool member's status to a `Machine`, or returns `None` if it is not claimed.
 fn machine(member: &Member, status: Status) -> Option<Machine> {
     let Status::Claimed(state, claim) = status else { return None };
     let machine = Machine::new(format!("{}/{}", member.name, claim.token), claim.token, state);
     Some(Machine { address: Some(member.host.clone()), tags: claim.tags, ..machine })
 }
 
-/// The first few messages, each after a semicolon.
+/// Concatenates the first few error messages, each preceded by a semicolon.
 fn summary(problems: &[Error]) -> String {
     let named = problems.iter().take(NAMED).map(|problem| format!("; {problem}"));
     named.chain((problems.len() > NAMED).then(|| format!("; and {} more", problems.len() - NAMED))).collect()

@@ -1,11 +1,12 @@
-//! Checks what a driver returns, before it reaches the replicated state, an event or a terminal.
+//! Validates a driver's results before they reach the replicated state, an event or a terminal.
 
 use std::collections::BTreeSet;
 
 use crate::contract::{Code, Description, Error, Machine, Shape, State};
 use crate::limits;
 
-/// A token names files, domains and hosts, so it has the syntax of a host name's label.
+/// Returns whether `text` is a valid machine token. A token names files, domains and hosts, so it has the syntax of a
+/// host name label.
 pub(crate) fn is_token(text: &str) -> bool {
     (1..=limits::TOKEN_BYTES).contains(&text.len())
         && !text.starts_with('-')
@@ -42,7 +43,7 @@ pub(crate) fn shapes(shapes: &[Shape]) -> Result<(), String> {
     Ok(())
 }
 
-/// Also shortens the reason.
+/// Validates a machine that a driver returned, and truncates its `reason`.
 pub(crate) fn machine(machine: &mut Machine) -> Result<(), String> {
     name("id", &machine.id)?;
     let may_lack_token = machine.state == State::Gone && machine.token.is_empty();
@@ -60,17 +61,19 @@ pub(crate) fn machine(machine: &mut Machine) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes other installations' machines, so that no caller can delete one, and those that are gone.
+/// Validates a list of machines. Drops deleted machines, and those of other installations so that no caller can delete
+/// them.
 pub(crate) fn machines(mut machines: Vec<Machine>, cluster: &str) -> Result<Vec<Machine>, String> {
     at_most("machines", machines.len(), limits::MACHINES)?;
     machines.retain(|one| one.state != State::Gone);
-    // Dropping these would make a faulty driver look like an empty one.
+    // Reject machines without the owner tag. Silently dropping them would make a faulty driver appear to have no
+    // machines.
     if let Some(one) = machines.iter().find(|one| !one.tags.contains_key(crate::contract::CLUSTER_TAG)) {
         return Err(format!("machine {} lacks the tag berth:cluster", line(&one.id)));
     }
     machines.retain(|one| one.belongs_to(cluster));
     machines.iter_mut().try_for_each(machine)?;
-    // Pages can overlap while machines come and go.
+    // Remove duplicates: pages can overlap while machines are being created and deleted.
     let mut seen = BTreeSet::new();
     machines.retain(|one| seen.insert(one.id.clone()));
     Ok(machines)
@@ -85,13 +88,13 @@ pub(crate) fn error(error: Error) -> Error {
     }
 }
 
-/// The end of a log, without control characters other than line feeds and tabs.
+/// Returns the end of a console log, without control characters other than line feeds and tabs.
 pub(crate) fn console(text: &str) -> String {
     let start = text.ceil_char_boundary(text.len().saturating_sub(limits::CONSOLE_BYTES));
     text[start..].replace(|char: char| char.is_control() && !matches!(char, '\n' | '\t'), "")
 }
 
-/// The start of a text, as one line.
+/// Truncates text to the message limit and makes it one line, by replacing control characters with spaces.
 pub(crate) fn line(text: &str) -> String {
     text[..text.floor_char_boundary(limits::MESSAGE_BYTES)].replace(char::is_control, " ").trim().to_owned()
 }

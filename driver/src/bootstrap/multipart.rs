@@ -3,17 +3,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// 76 characters of base64. Source: RFC 2045.
+/// The number of input bytes per line of base64, which encode to the maximum of 76 characters. Source: RFC 2045.
 const LINE_BYTES: usize = 57;
-/// cloud-init looks for a `MIME-Version` header in this many bytes.
+/// cloud-init looks for a `MIME-Version` header within this many bytes of the start of the user data.
 const HEADER_BYTES: usize = 4096;
 
-/// A part's headers and body.
+/// The headers and body of one MIME part.
 pub(super) struct Part(String);
 
-/// A `multipart/mixed` message.
+/// Builds a `multipart/mixed` message from the parts.
 pub(super) fn message(parts: &[Part]) -> String {
-    // No part can contain its own digest.
+    // Derive the MIME boundary from a digest of the parts, because no part can contain its own digest.
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
     parts.iter().for_each(|part| digest.update(part.0.as_bytes()));
     let boundary: String =
@@ -36,7 +36,8 @@ impl Part {
         ))
     }
 
-    /// A MIME message is nested as it is. Of anything else, cloud-init detects the format from the first line.
+    /// Wraps user data as a MIME part. User data that is already a MIME message is nested unchanged. For other content,
+    /// cloud-init detects the format from the first line.
     pub(super) fn user_data(content: &[u8]) -> Self {
         let start = String::from_utf8_lossy(&content[..content.len().min(HEADER_BYTES)]).to_lowercase();
         if content.starts_with(&[0x1f, 0x8b]) {

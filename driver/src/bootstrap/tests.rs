@@ -33,7 +33,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// The type and content of each part, as Python's `email` reads them. cloud-init uses it in the same way.
+/// Returns the type and content of each MIME part, parsed with Python's `email` module as cloud-init does.
 fn parts(user_data: &[u8]) -> Vec<(String, String)> {
     const READ: &str = "import email, json, sys
 parts = [part for part in email.message_from_string(sys.argv[1]).walk() if not part.is_multipart()]

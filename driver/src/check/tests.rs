@@ -1,4 +1,4 @@
-//! Drivers that each break one rule.
+//! Tests the contract check with fake drivers that each break one rule.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use super::*;
 use crate::backend::Backend;
 
-/// Machines in memory.
+/// A fake driver backend that stores its machines in memory.
 #[derive(Default)]
 struct Cloud {
     fault: &'static str,
@@ -82,7 +82,8 @@ impl Backend for Cloud {
     }
 }
 
-/// The rules that failed, and how many machines are left.
+/// Runs the contract check on a driver with this fault. Returns whether it passed, the rules that failed, and the
+/// number of machines left behind.
 async fn check(fault: &'static str, stop_after: Duration) -> (bool, Vec<&'static str>, usize) {
     let cloud = Arc::new(Cloud { fault, ..Cloud::default() });
     let driver = Driver { backend: cloud.clone(), ..Driver::program(Path::new("unused"), Vec::new()) };

@@ -1,4 +1,4 @@
-//! Real processes.
+//! Tests running child processes, using real processes.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! Finds the reply in a program's output: the last line that starts with `{`.
+//! Finds the reply in the output of an `exec` driver: the last line that starts with `{`.
 //!
-//! If that line is damaged, the call fails. An earlier line is never used in its place, because it could be a progress
+//! If that line is malformed, the call fails. An earlier line is never used instead, because it could be a progress
 //! message or an empty page.
 
 use serde::Deserialize;
@@ -20,7 +20,7 @@ pub(super) enum Reply<T> {
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Page {
-    /// Required, so that `{}` is not an empty list.
+    /// This field is required, so that the reply `{}` is not mistaken for an empty list.
     pub(super) machines: Vec<Machine>,
     pub(super) next_token: Option<String>,
 }
@@ -60,7 +60,7 @@ pub fn fuzz(output: &[u8]) {
     }
 }
 
-/// If the output `is_truncated`, its first line is incomplete and is ignored.
+/// Parses the reply in a driver's output. If `is_truncated` is set, the first line is incomplete and is ignored.
 pub(super) fn parse<T: DeserializeOwned>(output: &[u8], is_truncated: bool) -> Reply<T> {
     #[derive(Deserialize)]
     struct Envelope {

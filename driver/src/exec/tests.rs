@@ -1,4 +1,4 @@
-//! The protocol, with shell scripts as drivers.
+//! Tests the `exec` driver's protocol, using shell scripts as drivers.
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
-//! A machine's domain: the XML that defines it, and what is read back from `virsh`.
+//! A machine's libvirt domain: generates the XML that defines it, and parses the output of `virsh`.
 //!
-//! The tags are JSON in the domain's metadata. That JSON is ASCII without `<`, `>` and `&`, so XML leaves it unchanged.
+//! The tags are stored as JSON in the domain's metadata. That JSON is ASCII without `<`, `>` and `&`, so XML leaves it
+//! unchanged.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,17 +15,18 @@ use crate::shape;
 const RECORD_START: &str = "<berth:machine xmlns:berth=\"urn:berth:machine:1\">";
 const RECORD_END: &str = "</berth:machine>";
 
-/// Any domain of the hypervisor.
+/// A libvirt domain on the hypervisor, whether or not Berth created it.
 #[derive(Debug, PartialEq)]
 pub(super) struct Domain {
     pub(super) uuid: String,
-    /// As `virsh domstate --reason` prints it, for example `shut off (crashed)`.
+    /// The state as `virsh domstate --reason` prints it, for example `shut off (crashed)`.
     state: String,
-    /// `None` if Berth did not create it. A clone has Berth's metadata, but another UUID.
+    /// Berth's metadata, or `None` if Berth did not create the domain. A cloned domain has the metadata but a different
+    /// UUID, so it also gets `None`.
     pub(super) record: Option<Record>,
 }
 
-/// A domain's metadata.
+/// The metadata that Berth stores in a domain.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) token: String,
@@ -39,18 +41,18 @@ pub(super) struct Files {
     pub(super) console: String,
 }
 
-/// It follows from the token, so overlapping calls define the same domain.
+/// Derives the domain's UUID from the machine's token, so that concurrent calls define the same domain.
 pub(super) fn uuid(token: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("berth:{token}").as_bytes());
     let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    // Version 8 of RFC 9562.
+    // Format the digest as a version 8 UUID (RFC 9562).
     format!("{}-{}-8{}-8{}-{}", &hex[..8], &hex[8..12], &hex[12..15], &hex[15..18], &hex[18..30])
 }
 
-/// The definition of a domain whose volumes are in `directory`.
+/// Returns the XML definition of a domain whose volumes are in `directory`.
 ///
-/// Disks are given as files, because AppArmor does not permit disks of the type `volume`. The SMBIOS serial number tells
-/// cloud-init to use the seed disk, even if the image also allows data sources on the network.
+/// Disks are given as files, because AppArmor does not permit disks of the type `volume`. The SMBIOS serial number
+/// makes cloud-init use the seed disk, even if the image also allows data sources on the network.
 pub(super) fn xml(record: &Record, shape: &shape::Table, settings: &Settings, directory: &Path) -> String {
     let (name, uuid, json, files) =
         (&record.token, uuid(&record.token), json(record), Files::of(&record.token));
@@ -91,7 +93,8 @@ pub(super) fn xml(record: &Record, shape: &shape::Table, settings: &Settings, di
     )
 }
 
-/// The domains in the output of `dumpxml` and `domstate --reason`, repeated. One whose output is incomplete is left out.
+/// Parses the concatenated output of `dumpxml` and `domstate --reason` for several domains. Skips any domain whose
+/// output is incomplete.
 pub(super) fn parse(output: &str) -> Vec<Domain> {
     let output = format!("\n{output}");
     let domains = output.split("\n<domain ").filter_map(|text| {
@@ -105,7 +108,8 @@ pub(super) fn parse(output: &str) -> Vec<Domain> {
     domains.collect()
 }
 
-/// Parses any output, and panics if a domain passes for a machine whose UUID it does not have.
+/// Parses arbitrary `virsh` output, and panics if a domain is accepted as a machine although its UUID does not match
+/// the machine's token.
 pub fn fuzz(output: &str) {
     for domain in parse(output) {
         let own = domain.uuid.clone();
@@ -116,17 +120,17 @@ pub fn fuzz(output: &str) {
 // === impl Domain ===
 
 impl Domain {
-    /// Whether it has a process.
+    /// Returns whether the domain has a hypervisor process, that is, it is not shut off.
     pub(super) fn is_active(&self) -> bool {
         !self.state.starts_with("shut off")
     }
 
-    /// `None` if Berth did not create it.
+    /// Converts the domain to a `Machine`, or returns `None` if Berth did not create it.
     pub(super) fn machine(self) -> Option<Machine> {
         let state = match self.state.split_once(" (").unwrap_or_default() {
             ("running" | "idle" | "no state", _) => State::Running,
             ("paused", "starting up)") => State::Starting,
-            // libvirt pauses a domain briefly for these.
+            // libvirt pauses a domain only briefly for these operations, so it counts as running.
             ("paused", "migrating)" | "saving)" | "dumping)" | "creating snapshot)") => State::Running,
             ("in shutdown", _) => State::Stopping,
             _ => State::Stopped,
@@ -145,7 +149,8 @@ impl Files {
         Self { disk, seed, console }
     }
 
-    /// A token has no dots, so no other machine's volumes start like this.
+    /// Returns the name prefix of a machine's volumes. Tokens contain no dots, so no other machine's volumes share the
+    /// prefix.
     pub(super) fn prefix(token: &str) -> String {
         format!("{token}.berth.")
     }
@@ -160,7 +165,7 @@ fn json(record: &Record) -> String {
     units.collect()
 }
 
-/// For an attribute in single quotes.
+/// Escapes text for a single-quoted XML attribute.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&apos;")
 }

@@ -11,11 +11,11 @@ use crate::{bootstrap, shape};
 pub(crate) struct Settings {
     pub(super) uri: String,
     pub(super) pool: String,
-    /// Volumes of the pool. The first is the default.
+    /// The base images, as names of volumes in the storage pool. The first is the default.
     pub(super) images: Vec<String>,
     pub(super) network: Option<String>,
     pub(super) bridge: Option<String>,
-    /// False for software emulation.
+    /// Whether to use KVM. If false, machines use software emulation.
     pub(super) kvm: bool,
     pub(super) shapes: BTreeMap<String, shape::Table>,
     agent_flags: Vec<String>,

@@ -1,4 +1,5 @@
-//! Runs `virsh`. Something is absent only if a listing that succeeded lacks it, never because a command failed.
+//! Runs `virsh`. A domain or volume counts as absent only if a successful listing omits it, never because a command
+//! failed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,10 +11,11 @@ use crate::child;
 use crate::contract::{Code, Error};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Domains that one `virsh` reads. Their commands are one argument, which Linux limits to 128 KiB.
+/// The number of domains that one `virsh` invocation reads. Their commands form a single argument, which Linux limits
+/// to 128 KiB.
 const BATCH: usize = 200;
 
-/// Parts of the messages that say more than "failed".
+/// Substrings of `virsh` error messages, each with the specific error code that it indicates.
 const CODES: [(&str, Code); 6] = [
     ("authentication failed", Code::Auth),
     ("authentication unavailable", Code::Auth),
@@ -26,7 +28,7 @@ const CODES: [(&str, Code); 6] = [
 pub(super) struct Virsh {
     uri: String,
     pool: String,
-    /// Where relative paths in the URI start.
+    /// The directory against which relative paths in the libvirt URI are resolved.
     directory: PathBuf,
 }
 
@@ -37,7 +39,7 @@ impl Virsh {
         Self { uri: uri.to_owned(), pool: pool.to_owned(), directory: directory.to_owned() }
     }
 
-    /// The output of a command that succeeded.
+    /// Runs a `virsh` command and returns its standard output, or an error if it fails.
     pub(super) async fn run(&self, arguments: &[&str]) -> Result<String, Error> {
         let output = self.output(arguments).await?;
         if output.status.success() {
@@ -48,7 +50,7 @@ impl Virsh {
         Err(Error { code: code.map_or(Code::Unknown, |(_, code)| code), ..error })
     }
 
-    /// The domain with this name.
+    /// Returns the domain with this name, or `None` if it does not exist.
     pub(super) async fn domain(&self, name: &str) -> Result<Option<Domain>, Error> {
         Ok(self.read(Some(name)).await?.pop())
     }
@@ -57,20 +59,22 @@ impl Virsh {
         self.read(None).await
     }
 
-    /// The IPv4 address that libvirt's DHCP server has given a domain. On a bridge there is none.
+    /// Returns the IPv4 address that libvirt's DHCP server assigned to a domain. Returns `None` for a domain on a
+    /// bridge.
     pub(super) async fn address(&self, uuid: &str) -> Option<String> {
         let table = self.run(&["domifaddr", "--domain", uuid]).await.ok()?;
         let mut addresses = table.split_whitespace().filter_map(|word| word.split_once('/'));
         addresses.find_map(|(address, _)| address.parse::<std::net::Ipv4Addr>().ok()).map(|it| it.to_string())
     }
 
-    /// The first word of each volume's name.
+    /// Lists the volumes in the storage pool. A name that contains whitespace is cut to its first word.
     pub(super) async fn volumes(&self) -> Result<Vec<String>, Error> {
         let table = self.run(&["vol-list", "--pool", &self.pool]).await?;
         Ok(table.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
     }
 
-    /// Includes files that appeared in the pool's directory by other means.
+    /// Refreshes the storage pool and lists its volumes, including files that were added to its directory by other
+    /// means.
     pub(super) async fn refreshed_volumes(&self) -> Result<Vec<String>, Error> {
         self.run(&["pool-refresh", "--pool", &self.pool]).await?;
         self.volumes().await
@@ -108,7 +112,7 @@ impl Virsh {
         Ok(output)
     }
 
-    /// The UUIDs of all domains, or of the one with this name.
+    /// Returns the UUIDs of all domains, or only of the domain called `name`.
     async fn uuids(&self, name: Option<&str>) -> Result<Vec<String>, Error> {
         let table = self.run(&["list", "--all", "--uuid", "--name"]).await?;
         let rows = table.lines().filter_map(|line| line.trim().split_once(' '));
@@ -121,7 +125,7 @@ impl Virsh {
         for batch in uuids.chunks(BATCH) {
             let commands: String =
                 batch.iter().map(|it| format!("dumpxml {it}; domstate {it} --reason; ")).collect();
-            // virsh continues after a command that fails, so its exit status says little.
+            // virsh continues after a failed command, so its exit status is unreliable. Parse the output regardless.
             let output = self.output(&[&commands]).await?;
             let read = domain::parse(&String::from_utf8_lossy(&output.stdout));
             if read.len() < batch.len() {

@@ -17,22 +17,23 @@ use crate::child;
 use crate::contract::{Code, Create, Error, Shape};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// After this time `delete` returns `stopping`, and is called again.
+/// How long to wait for a machine's processes to exit. After that, `delete` returns `stopping` and is called again.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// The variables that machines inherit. Those of the controller include secrets.
+/// The only environment variables that machines inherit, because the controller's environment includes secrets.
 const INHERITED: [&str; 6] =
     ["HOME", "DOCKER_HOST", "DOCKER_CONFIG", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
-/// What a machine is started with.
+/// The parameters for starting a machine.
 pub(super) struct Boot<'a> {
     pub(super) request: &'a Create,
     pub(super) shape: &'a Shape,
     pub(super) settings: &'a Settings,
-    /// Those of the controllers on loopback.
+    /// The ports of the controllers that listen on loopback.
     pub(super) ports: Vec<u16>,
 }
 
-/// Berth's programs are first looked for beside this one.
+/// Returns the `PATH` for machines. It starts with the directory of the current executable, so that Berth's binaries
+/// are found there first.
 pub(super) fn search_path() -> OsString {
     let own = std::env::current_exe().ok().and_then(|program| Some(program.parent()?.to_owned()));
     let inherited = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
@@ -48,7 +49,8 @@ pub(super) fn command(program: &str) -> Command {
     command
 }
 
-/// Returns once the machine runs by itself. If the future is dropped before that, the process exits.
+/// Starts a machine, and returns once it runs independently of this call. If the future is dropped before that, the
+/// init process exits.
 pub(super) async fn start(files: &Files, record: &Record, boot: &Boot<'_>) -> Result<(), Error> {
     if !stop(files, record).await {
         return Err(Error::new(Code::Conflict, "the processes of an earlier attempt have not ended"));
@@ -73,7 +75,7 @@ pub(super) async fn start(files: &Files, record: &Record, boot: &Boot<'_>) -> Re
     files.mark_booted()
 }
 
-/// Kills the machine and removes its cgroups. Returns whether both are gone.
+/// Kills the machine's processes and removes its cgroups. Returns whether both steps completed.
 pub(super) async fn stop(files: &Files, record: &Record) -> bool {
     let deadline = Instant::now() + STOP_TIMEOUT;
     let name = cgroup(record);
@@ -81,7 +83,7 @@ pub(super) async fn stop(files: &Files, record: &Record) -> bool {
     let hierarchies =
         if top.join("cgroup.controllers").exists() { vec![top.to_owned()] } else { children(top) };
     loop {
-        // The init process ends only after all others in its namespace.
+        // The init process exits only after all other processes in its PID namespace have exited.
         if let Some(pid) = files.pid().and_then(Pid::from_raw) {
             let _ = kill_process(pid, Signal::KILL);
             thaw(&top.join("freezer").join(&name));
@@ -103,7 +105,8 @@ impl Boot<'_> {
             return Vec::new();
         }
         let mut arguments: Vec<OsString> = vec!["--state-dir".into(), files.disk().into()];
-        // The path of the directory may have characters that an environment file cannot hold.
+        // Use a fixed configuration directory, because the real path may contain characters that an environment file
+        // cannot hold.
         let own = ["--start=background", "--config-dir=/run/machine/config"].map(str::to_owned);
         let mut agent = vec![
             "--".to_owned(),
@@ -139,12 +142,12 @@ impl Boot<'_> {
     }
 }
 
-/// The parent of the machine's containers.
+/// Returns the name of the parent cgroup of the machine's containers.
 fn cgroup(record: &Record) -> String {
     format!("{}-{}", record.subnet.name(), record.token)
 }
 
-/// With cgroup v1, SIGKILL has no effect on a paused container.
+/// Unfreezes a cgroup and its descendants. With cgroup v1, SIGKILL has no effect on a paused container.
 fn thaw(cgroup: &Path) {
     let _ = fs::write(cgroup.join("freezer.state"), "THAWED");
     children(cgroup).iter().for_each(|child| thaw(child));

@@ -12,7 +12,7 @@ use super::{COMMAND_TIMEOUT, init};
 use crate::child;
 use crate::contract::{Code, Error};
 
-/// The last byte of a machine's address.
+/// The allowed values for the last byte of a machine's IPv4 address.
 pub(super) const HOSTS: RangeInclusive<u8> = 10..=249;
 
 /// An IPv4 network with the prefix length 24.
@@ -20,7 +20,7 @@ pub(super) const HOSTS: RangeInclusive<u8> = 10..=249;
 #[serde(try_from = "String", into = "String")]
 pub struct Subnet([u8; 3]);
 
-/// Creates or repairs the network. Machines reach `ports` of this computer's 127.0.0.1.
+/// Creates or repairs the machines' network, and lets machines reach `ports` on this computer's 127.0.0.1.
 pub(super) async fn up(subnet: Subnet, owner: &Path, ports: &[u16], masquerade: bool) -> Result<(), Error> {
     let in_use = |by: String| Error::new(Code::Conflict, format!("the subnet {subnet} is in use by {by}"));
     let claim = subnet.claim();
@@ -31,7 +31,7 @@ pub(super) async fn up(subnet: Subnet, owner: &Path, ports: &[u16], masquerade: 
             return Err(in_use(format!("the route {}", route.trim())));
         }
     }
-    // Creating a link is atomic, so exactly one directory gets the subnet.
+    // Creating a symbolic link is atomic, so exactly one state directory can claim the subnet.
     if let Err(error) = std::os::unix::fs::symlink(owner, &claim) {
         let other = std::fs::read_link(&claim).map_err(|_| failed("create", &claim)(error))?;
         if !is_same(&other, owner) {
@@ -41,7 +41,7 @@ pub(super) async fn up(subnet: Subnet, owner: &Path, ports: &[u16], masquerade: 
     script(subnet, &["up", &port_list(ports), &masquerade.to_string()]).await
 }
 
-/// Removes the network, if it is `owner`'s.
+/// Removes the network, if the state directory `owner` has claimed its subnet.
 pub(super) async fn down(subnet: Subnet, owner: &Path) -> Result<(), Error> {
     let claim = subnet.claim();
     if subnet.belongs_to(owner) {
@@ -51,12 +51,12 @@ pub(super) async fn down(subnet: Subnet, owner: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gives the network namespace of a process the interface `eth0`.
+/// Connects the network namespace of process `pid` to the subnet, through the interface `eth0`.
 pub(super) async fn attach(subnet: Subnet, host: u8, pid: i32) -> Result<(), Error> {
     script(subnet, &["attach", &host.to_string(), &pid.to_string()]).await
 }
 
-/// The kernel would remove the link too, but only some time after the machine has ended.
+/// Removes a machine's network link. The kernel would remove it too, but only some time after the machine has stopped.
 pub(super) async fn detach(subnet: Subnet, owner: &Path, host: u8) -> Result<(), Error> {
     if !subnet.belongs_to(owner) {
         return Ok(());
@@ -71,7 +71,7 @@ pub(super) fn loopback_ports(controllers: &[String]) -> Vec<u16> {
     local.filter_map(|(_, port)| port.parse().ok()).collect()
 }
 
-/// In the syntax of nftables.
+/// Formats ports as a comma-separated list for nftables.
 pub(super) fn port_list(ports: &[u16]) -> String {
     ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }
@@ -79,7 +79,7 @@ pub(super) fn port_list(ports: &[u16]) -> String {
 // === impl Subnet ===
 
 impl Subnet {
-    /// 10.251.`number`.0/24.
+    /// Returns the subnet 10.251.`number`.0/24.
     pub fn numbered(number: u8) -> Self {
         Self([10, 251, number])
     }
@@ -94,7 +94,8 @@ impl Subnet {
         Ipv4Addr::new(a, b, c, host)
     }
 
-    /// Of its interface, its namespace and its nftables table. It is also the prefix of its cgroups.
+    /// Returns the name used for the subnet's interface, network namespace and nftables table, and as the prefix of its
+    /// cgroups.
     pub(super) fn name(self) -> String {
         let [a, b, c] = self.0;
         format!("berth-{a:02x}{b:02x}{c:02x}")
@@ -104,7 +105,7 @@ impl Subnet {
         std::fs::read_link(self.claim()).is_ok_and(|owner| is_same(&owner, directory))
     }
 
-    /// A symbolic link to the directory whose machines use it.
+    /// Returns the path of the subnet's claim: a symbolic link to the state directory whose machines use the subnet.
     fn claim(self) -> PathBuf {
         Path::new("/run").join(self.name())
     }
@@ -134,7 +135,7 @@ impl fmt::Display for Subnet {
     }
 }
 
-/// One directory can have several paths.
+/// Returns whether two paths refer to the same directory, after resolving symbolic links.
 fn is_same(one: &Path, other: &Path) -> bool {
     one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }

@@ -1,6 +1,7 @@
-//! The directory of the `local` driver, with a subdirectory for each machine.
+//! The state directory of the `local` driver, with a subdirectory for each machine.
 //!
-//! A machine exists exactly while its `machine.json` does. Writers hold a lock on the directory; readers need none.
+//! A machine exists exactly as long as its `machine.json` does. Writers hold a lock on the directory; readers need no
+//! lock.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -18,10 +19,11 @@ use crate::{limits, validate};
 
 const RECORD: &str = "machine.json";
 const PID: &str = "init.pid";
-/// Written once the machine no longer depends on the call that created it.
+/// A marker file that is written once the machine no longer depends on the call that created it.
 const BOOTED: &str = "booted";
 const DELETING: &str = "deleting";
-/// Not a valid token.
+/// A marker file that retains the network while there are no machines. Its name is not a valid token, so it cannot
+/// clash with a machine's directory.
 const PINNED: &str = "network.pinned";
 
 pub(super) struct Store(PathBuf);
@@ -34,18 +36,18 @@ pub(super) struct Record {
     pub(super) token: String,
     pub(super) shape: String,
     pub(super) subnet: Subnet,
-    /// The last byte of its address.
+    /// The last byte of the machine's IPv4 address.
     pub(super) host: u8,
     pub(super) tags: BTreeMap<String, String>,
 }
 
-/// An error of a file operation.
+/// Returns a function that converts an I/O error into a driver error naming the action and the path.
 pub(super) fn failed(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
     let what = format!("cannot {action} {}", path.display());
     move |error| Error::unknown(format!("{what}: {error}"))
 }
 
-/// `None` if the file does not exist.
+/// Converts a "not found" I/O error into `Ok(None)`.
 pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
@@ -64,7 +66,7 @@ impl Store {
         &self.0
     }
 
-    /// `token` must be valid.
+    /// Returns the files of the machine with this token, which the caller must have validated.
     pub(super) fn files(&self, token: &str) -> Files {
         Files(self.0.join(token))
     }
@@ -82,7 +84,7 @@ impl Store {
         }
     }
 
-    /// Includes the directories of machines whose record was never written.
+    /// Returns the tokens of all machine directories, including those whose record was never written.
     pub(super) fn tokens(&self) -> Result<Vec<String>, Error> {
         let entries = optional(fs::read_dir(&self.0).and_then(Iterator::collect::<io::Result<Vec<_>>>));
         let entries = entries.map_err(failed("list", &self.0))?.unwrap_or_default();
@@ -102,7 +104,7 @@ impl Store {
         self.0.join(PINNED).exists()
     }
 
-    /// The directory stays if it has other files.
+    /// Removes the network pin and the state directory. The directory stays if it contains other files.
     pub(super) fn remove(&self) -> Result<(), Error> {
         let pin = self.0.join(PINNED);
         optional(fs::remove_file(&pin)).map_err(failed("remove", &pin))?;
@@ -118,7 +120,7 @@ impl Files {
         &self.0
     }
 
-    /// The data of the engine, the agent and the proxy.
+    /// Returns the directory that holds the data of the machine's Docker daemon, agent and proxy.
     pub(super) fn disk(&self) -> PathBuf {
         self.0.join("disk")
     }
@@ -162,14 +164,14 @@ impl Files {
         touch(&self.0.join(DELETING))
     }
 
-    /// Records the init process of a machine that has not booted yet.
+    /// Records the PID of the init process of a machine that has not booted yet.
     pub(super) fn write_pid(&self, pid: i32) -> Result<(), Error> {
         let path = self.0.join(PID);
         let identity = identity(pid).ok_or_else(|| Error::unknown("the machine's init process has ended"))?;
         fs::write(&path, format!("{pid}\n{identity}\n")).map_err(failed("write", &path))
     }
 
-    /// The init process, while it runs.
+    /// Returns the PID of the machine's init process, or `None` if it is not running.
     pub(super) fn pid(&self) -> Option<i32> {
         let text = fs::read_to_string(self.0.join(PID)).ok()?;
         let (pid, recorded) = text.trim_end().split_once('\n')?;
@@ -189,7 +191,7 @@ impl Files {
         Machine { address, reason, tags: record.tags, ..Machine::new(&record.token, &record.token, state) }
     }
 
-    /// The end of the log of the boot script and the engine.
+    /// Returns the end of the log written by the boot script and the Docker daemon.
     pub(super) fn console(&self) -> String {
         let read = || -> io::Result<Vec<u8>> {
             let (mut file, limit, mut bytes) =
@@ -200,7 +202,8 @@ impl Files {
         String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
     }
 
-    /// Removes the record last. A directory without a record is removed only if it is empty: it may be somebody else's.
+    /// Removes the machine's directory, deleting its record last. A directory without a record is removed only if it is
+    /// empty, because it may not belong to this driver.
     pub(super) fn remove(&self) -> Result<(), Error> {
         let remove = || -> io::Result<()> {
             let record = self.0.join(RECORD);
@@ -227,10 +230,11 @@ impl Files {
     }
 }
 
-/// The boot and the start time of a live process, which distinguish it from a later one with the same id.
+/// Returns the system's boot id and the start time of a live process, which distinguish it from a later process with
+/// the same PID.
 fn identity(pid: i32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Fields 3 and 22 of proc_pid_stat(5).
+    // Read the process state and start time: fields 3 and 22 in proc_pid_stat(5).
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     fields.next().filter(|state| !matches!(*state, "Z" | "X"))?;
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;

@@ -18,16 +18,16 @@ use crate::contract::{Code, Error, State};
 const SCRIPT: &str = include_str!("machine.sh");
 const RESULT_PREFIX: &str = "berth-machine: ";
 
-/// The defaults of `berth join`.
+/// The default configuration and state directories of `berth join`.
 const CONFIG_DIR: &str = "/etc/berth";
 const STATE_DIR: &str = "/var/lib";
 
-/// For calls that only read, and for power commands.
+/// The timeout for read-only calls and power commands.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// For calls that wait for the machine's lock, its services or Docker.
+/// The timeout for calls that wait for the machine's lock, its services or Docker.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// `ssh` uses the first value of an option, so the operator's options cannot change these.
+/// SSH options that the operator cannot override. They are passed first, and `ssh` uses the first value of an option.
 const FIXED_OPTIONS: [&str; 8] = [
     "BatchMode=yes",
     "StrictHostKeyChecking=yes",
@@ -40,46 +40,48 @@ const FIXED_OPTIONS: [&str; 8] = [
 ];
 const DEFAULT_OPTIONS: [&str; 3] = ["ConnectTimeout=10", "ServerAliveInterval=10", "ServerAliveCountMax=3"];
 
-/// What `ssh` prints when it reached a server, and one side did not accept the other.
+/// The messages that `ssh` prints when it reached the server, but host key verification or authentication failed.
 const REJECTIONS: [&str; 2] = ["Host key verification failed", "Permission denied ("];
-/// What it prints when it fails before it connects. That says nothing about the machine's power.
+/// The messages that `ssh` prints when it fails before connecting. They do not indicate whether the machine is powered
+/// on.
 const LOCAL_FAULTS: [&str; 2] = ["No user exists for uid", "command-line"];
 
 pub(super) struct Connection {
     arguments: Vec<String>,
-    /// The first arguments of `begin`, quoted.
+    /// The configuration and state directories, shell-quoted, as the first arguments of `begin` in `machine.sh`.
     directories: String,
-    /// Where power commands run.
+    /// The working directory for power commands.
     base: PathBuf,
 }
 
-/// Who owns a machine.
+/// The record, stored on a pool machine, that identifies its current owner.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claim {
     pub(super) token: String,
     pub(super) tags: BTreeMap<String, String>,
 }
 
-/// What a machine reports about itself.
+/// The status that a pool machine reports.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Status {
     Free,
-    /// It is starting until its join has been launched, and stopping once its release has begun.
+    /// The machine is claimed. Its state is `Starting` until `berth join` has been launched, and `Stopping` once its
+    /// release has begun.
     Claimed(State, Claim),
-    /// Released, and `power_off` has run or is about to.
+    /// The machine has been released, and `power_off` has run or is about to.
     PoweringOff,
-    /// It is or was a host that somebody else set up.
+    /// The machine is, or was, a Berth host that this driver did not set up.
     Foreign,
 }
 
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// There was no connection, or it broke. The machine may be off.
+    /// The connection failed or broke. The machine may be powered off.
     Unreachable(Error),
     Other(Error),
 }
 
-/// Parses any output, and panics if a machine passes for free without having said so.
+/// Parses arbitrary output, and panics if a machine is considered free without having reported that status.
 pub fn fuzz(output: &str) {
     let is_free = matches!(status(&Member::default(), output), Ok(Status::Free));
     assert!(!is_free || output.contains("berth-machine: free"));
@@ -121,7 +123,8 @@ impl Connection {
         status(member, &self.call(member, "", &["report"], READ_TIMEOUT).await?)
     }
 
-    /// Claims the machine if it is free, and starts the join if the claim is this token's and the host has not joined.
+    /// Claims the machine if it is free. Then starts `berth join` if the claim belongs to this token and the host has
+    /// not joined.
     pub(super) async fn acquire(
         &self,
         member: &Member,
@@ -135,7 +138,7 @@ impl Connection {
         status(member, &self.call(member, &claim.token, &words, WRITE_TIMEOUT).await?)
     }
 
-    /// Removes the host and the claim, if the claim is this token's.
+    /// Removes the Berth host and the claim from the machine, if the claim belongs to this token.
     pub(super) async fn release(
         &self,
         member: &Member,
@@ -145,12 +148,12 @@ impl Connection {
         status(member, &self.call(member, token, &["release", &powers_off.to_string()], WRITE_TIMEOUT).await?)
     }
 
-    /// The output of the user data and the join.
+    /// Returns the output of the user data script and of `berth join`.
     pub(super) async fn console(&self, member: &Member, token: &str) -> Result<String, Failure> {
         self.call(member, token, &["console"], READ_TIMEOUT).await
     }
 
-    /// Runs a power command on the controller, if there is one.
+    /// Runs a power-on or power-off command on the controller. Does nothing if the command is not configured.
     pub(super) async fn power(
         &self,
         member: &Member,
@@ -175,7 +178,8 @@ impl Connection {
         timeout: Duration,
     ) -> Result<String, Failure> {
         let words: Vec<String> = words.iter().map(|word| quote(word)).collect();
-        // The shell runs a group only after reading all of it, so a connection that breaks early changes nothing.
+        // The shell runs a `{ ... }` group only after reading all of it, so a connection that breaks early changes
+        // nothing.
         let input = format!(
             "{SCRIPT}{{ begin {} {}; {}; }} </dev/null\n",
             self.directories,
@@ -221,7 +225,8 @@ impl From<Failure> for Error {
     }
 }
 
-/// A login script may print other lines.
+/// Parses a machine's status from the last result line of its output. Other lines are ignored, because a login script
+/// may print them.
 fn status(member: &Member, output: &str) -> Result<Status, Failure> {
     let line = output.lines().rev().find_map(|line| line.strip_prefix(RESULT_PREFIX)).unwrap_or_default();
     let claimed = |state, record| Some(Status::Claimed(state, serde_json::from_str(record).ok()?));

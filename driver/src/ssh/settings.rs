@@ -10,9 +10,9 @@ use serde::Deserialize;
 use crate::contract::{Create, Shape};
 use crate::{bootstrap, shape};
 
-/// `create` and `list` connect to every machine.
+/// The maximum size of a pool. It is limited because `create` and `list` connect to every machine.
 const MACHINES: usize = 256;
-/// It leaves a minute of `create`'s default timeout.
+/// The default time that a machine may take to boot. It is one minute less than the default timeout of `create`.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Deserialize)]
@@ -38,7 +38,7 @@ pub(crate) struct Settings {
     machines: BTreeMap<String, Table>,
 }
 
-/// `[DRIVER.machines.NAME]`.
+/// A `[DRIVER.machines.NAME]` table of the configuration file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Table {
@@ -61,7 +61,7 @@ pub(super) struct Member {
     pub(super) power_on: Option<String>,
     pub(super) power_off: Option<String>,
     shape: String,
-    /// `None` for any zone.
+    /// The machine's zone, or `None` if it can be used for any zone.
     zone: Option<String>,
 }
 
@@ -86,7 +86,7 @@ impl Settings {
         members.collect()
     }
 
-    /// An entry for each shape and zone that has machines.
+    /// Returns one `Shape` for each combination of shape and zone that has machines.
     pub(super) fn shapes(&self, members: &[Member]) -> Vec<Shape> {
         let mut shapes = Vec::new();
         for shape in shape::list(&self.shapes) {
