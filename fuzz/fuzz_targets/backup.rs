@@ -1,4 +1,4 @@
-//! Any file as a backup: it is refused, or read, and nothing panics.
+//! Fuzzes the backup reader: any file is either read or rejected, without a panic.
 #![no_main]
 
 use berth_process::backup;

@@ -1,4 +1,4 @@
-//! Any CBOR, as any message.
+//! Fuzzes decoding arbitrary CBOR as any API message.
 #![no_main]
 
 use berth_controller::protocol::fuzz::cbor;

@@ -1,4 +1,5 @@
-//! Any Compose project loads or gets an error message. NUL bytes separate the project's files.
+//! Fuzzes the Compose loader: any project either loads or produces an error message. NUL bytes in the input separate
+//! the project's files.
 #![no_main]
 
 use std::io::ErrorKind;
@@ -6,7 +7,7 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 
-// The CLI has no library target.
+// Include the source by path, because the CLI has no library target.
 #[path = "../../ctl/src/cmd/apply/compose"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod compose {
@@ -17,7 +18,8 @@ use compose::load::{Host, Options, load_from};
 
 const FILES: [&str; 4] = ["/p/compose.yaml", "/p/.env", "/p/compose.override.yaml", "/p/a"];
 
-// libFuzzer's panic hook would abort on the parser panic that the loader catches. An uncaught panic still aborts.
+// Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic
+// still aborts.
 fuzz_target!(init: drop(std::panic::take_hook()), |input: &[u8]| {
     let read = |path: &Path| {
         let found = FILES.iter().zip(input.split(|byte| *byte == 0)).find(|(name, _)| Path::new(name) == path);

@@ -1,9 +1,10 @@
-//! Any Copilot manifest becomes a template or gets an error message. A NUL byte ends the manifest of the environment.
+//! Fuzzes the Copilot converter: any manifest produces either a template or an error message. A NUL byte in the input
+//! separates the environment's manifest from the workload's.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 
-// The CLI has no library target.
+// Include the source by path, because the CLI has no library target.
 #[path = "../../ctl/src/cmd"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod cmd {
@@ -19,7 +20,8 @@ mod cmd {
 
 use cmd::apply::copilot::template::{Side, Target, environment, workload};
 
-// libFuzzer's panic hook would abort on the parser panic that the loader catches. An uncaught panic still aborts.
+// Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic
+// still aborts.
 fuzz_target!(init: drop(std::panic::take_hook()), |input: &str| {
     let (shared, own) = input.split_once('\0').map_or((None, input), |(shared, own)| (Some(shared), own));
     let variables = [("A".to_owned(), "[\"a\"]".to_owned())].into();

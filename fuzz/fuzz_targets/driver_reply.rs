@@ -1,4 +1,4 @@
-//! Any output of an `exec` driver.
+//! Fuzzes parsing the output of an `exec` driver.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any bytes as an entry of the log: it is refused, or reads again as it was read.
+//! Fuzzes decoding Raft log entries: any input is either rejected or survives an encode and decode round trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any text, as an event pattern or an input template, and the event for it.
+//! Fuzzes EventBridge event patterns and input templates, together with the event that they are applied to.
 #![no_main]
 
 use berth_model::fuzz::event_pattern;

@@ -1,4 +1,4 @@
-//! Any form, as any message: it is read or refused.
+//! Fuzzes decoding a URL-encoded form as any API message: the form is either decoded or rejected.
 #![no_main]
 
 use berth_controller::protocol::fuzz::form;

@@ -1,9 +1,9 @@
-//! Any file as an image archive is rejected, or has its layers within the file.
+//! Fuzzes the image archive reader: any file is either rejected or has all its layers within the file's bounds.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 
-// The CLI has no library target.
+// Include the source by path, because the CLI has no library target.
 #[path = "../../ctl/src/image"]
 #[allow(dead_code, reason = "the rest is used by the CLI")]
 mod image {

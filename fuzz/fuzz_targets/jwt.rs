@@ -1,4 +1,5 @@
-//! Any token on the first line, and any key set after it. They also serve as a host's token and key, and as a CA pin.
+//! Fuzzes JWT verification, with a token on the first line of the input and a key set after it. The same text is also
+//! tried as a host's token and key, and as a CA pin.
 #![no_main]
 
 use berth_process::jwt::{KeySet, Token};

@@ -1,4 +1,4 @@
-//! Any bytes as the request of any operation, against its limits, and as an AppSpec file in YAML.
+//! Fuzzes the length checks on the request of any operation, and the YAML parser for AppSpec files.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

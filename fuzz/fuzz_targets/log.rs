@@ -1,4 +1,4 @@
-//! Any bytes as the journal of the log: it is read as far as it is whole.
+//! Fuzzes reading the Raft log's journal: any input is read up to its first incomplete or corrupt record.
 #![no_main]
 
 use berth_controller::raft::fuzz;

@@ -1,4 +1,4 @@
-//! Any output of `virsh`, or of a machine in an ssh pool.
+//! Fuzzes parsing the output of `virsh`, and of a machine in an `ssh` driver's pool.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any bytes, as files of metrics.
+//! Fuzzes reading the files of the metrics store.
 #![no_main]
 
 use berth_controller::store::metrics::fuzz;

@@ -1,4 +1,4 @@
-//! Any question for a name: its answer can be read, and is no longer than it may be.
+//! Fuzzes the agent's DNS resolver: the response to any query can be parsed and is within the size limit.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any frame that comes over a link.
+//! Fuzzes the proxy's ARP parser with arbitrary Ethernet frames.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any text as an IAM policy: it is rejected with a position, or it can be evaluated.
+//! Fuzzes the IAM policy parser: any text is either rejected with the position of the error, or can be evaluated.
 #![no_main]
 
 use berth_model::fuzz::policy;

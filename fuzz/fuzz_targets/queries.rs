@@ -1,4 +1,4 @@
-//! Any text as metric math: evaluation is bounded, and paging does not change the result.
+//! Fuzzes CloudWatch metric math: evaluating any expression is bounded, and paging does not change the result.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any text as a path, a range or an authentication challenge of the OCI Distribution API.
+//! Fuzzes parsing the paths, ranges and authentication challenges of the OCI Distribution API.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

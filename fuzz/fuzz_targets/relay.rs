@@ -1,4 +1,5 @@
-//! Any request and any response through the proxy's relay and through hyper: the size of reads, the request, a zero byte, the response.
+//! Fuzzes the proxy's HTTP relay against hyper, with the same request and response. The input is one byte for the read
+//! size, the request, a zero byte, and the response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,7 +9,7 @@ fuzz_target!(|input: &[u8]| {
     let mut parts = rest.splitn(2, |byte| *byte == 0);
     let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if !berth_proxy::fuzz::relay(first, second, *read_size) {
-        // Most inputs are no request, and still say something about responses.
+        // Most inputs are not valid requests, so reuse them to test response parsing.
         let response = [b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n", rest].concat();
         berth_proxy::fuzz::relay(b"GET / HTTP/1.1\r\n\r\n", &response, *read_size);
     }

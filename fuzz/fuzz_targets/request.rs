@@ -1,4 +1,4 @@
-//! Any request path, and any bytes on a client's HTTP/1 connection.
+//! Fuzzes the proxy's handling of request paths, and of arbitrary bytes on a client's HTTP/1 connection.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,5 @@
-//! Any condition and any rewrite of a load balancer, and any request: three lines.
+//! Fuzzes the conditions and rewrites of load balancer rules. The input has three lines: a pattern, a replacement and a
+//! request URI.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Any signature of any request: it is refused, and nothing panics.
+//! Fuzzes request signature verification: any signature is rejected, without a panic.
 #![no_main]
 
 use berth_controller::protocol::fuzz::signature;

@@ -1,4 +1,4 @@
-//! Any text as a CloudFormation template: it is rejected or evaluated within its limits, and nothing panics.
+//! Fuzzes CloudFormation templates: any text is either rejected or evaluated within the limits, without a panic.
 #![no_main]
 
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use berth_stack::blueprint::{Blueprint, Inputs, Scope};
 use berth_stack::template::{Argument, Template};
 use libfuzzer_sys::fuzz_target;
 
-// The YAML reader catches a panic of its library, which the fuzzer's hook would turn into an abort.
+// Remove libFuzzer's panic hook, which would abort on a YAML library panic that the template reader catches.
 fuzz_target!(init: drop(std::panic::take_hook()), |text: &str| {
     let Ok(template) = Template::parse(text) else { return };
     let arguments = template.parameters.iter().map(|(name, parameter)| {

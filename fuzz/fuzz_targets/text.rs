@@ -1,4 +1,4 @@
-//! Any text, as each of the small languages of the model.
+//! Fuzzes the model's parsers for small languages, such as schedule expressions.
 #![no_main]
 
 use berth_model::fuzz::text;

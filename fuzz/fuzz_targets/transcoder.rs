@@ -1,4 +1,5 @@
-//! Any document, as any message: what can be read can be written, and reads the same again.
+//! Fuzzes the transcoder with any document as any API message: a document that decodes also survives an encode and
+//! decode round trip.
 #![no_main]
 
 use berth_controller::protocol::fuzz::transcoder;

@@ -1,4 +1,4 @@
-//! Any bytes, as the user data of a launch template.
+//! Fuzzes parsing the user data of a launch template.
 #![no_main]
 
 use berth_model::fuzz::user_data;

@@ -1,4 +1,4 @@
-//! Any file as a volume backup is rejected or read, without a panic.
+//! Fuzzes the volume backup reader: any file is either read or rejected, without a panic.
 #![no_main]
 
 use berth_process::volume_archive;
