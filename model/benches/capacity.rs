@@ -1,4 +1,5 @@
-//! How fast and how well scale-out packs waiting tasks. Run by `make bench`; never asserted.
+//! Benchmarks how fast and how tightly scale-out packs waiting tasks onto new machines. Run by `make bench`; the
+//! results are only printed.
 
 use std::time::Instant;
 
@@ -20,7 +21,7 @@ use fixture::{Dice, Machine};
 
 const TASKS: u32 = 10_000;
 const NAME: &str = "pool";
-/// The largest shape. The others are a half and a quarter of it.
+/// The CPU units and MiB of memory of the largest machine shape. The other shapes are a half and a quarter of it.
 const LARGEST: (u32, u32) = (16 * 1024, 32 * 1024);
 
 fn main() {

@@ -1,4 +1,5 @@
-//! How fast tasks are placed, planned and applied, and how much memory they take. Run by `make bench`; never asserted.
+//! Benchmarks how fast tasks are placed, planned and applied, and how much memory they take. Run by `make bench`; the
+//! results are only printed.
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
@@ -85,7 +86,7 @@ fn place(machine: &Machine, instances: u64, name: &str, strategy: Vec<Strategy>)
     say(&format!("{instances:>6} instances  {name:<32} {:>12} placements/s", rate(PLACEMENTS, took)));
 }
 
-/// What placing takes of a RunTask call for ten tasks.
+/// Measures the placement work of a RunTask call that starts ten tasks.
 fn call(machine: &Machine, instances: u64) {
     const CALLS: u32 = 200;
     let (rules, cluster) = (PlacementRules::default(), ClusterName::new(CLUSTER));
@@ -143,7 +144,8 @@ fn plan_and_apply(instances: u64, tasks: u32) {
     report_all(&mut machine, instances, tasks);
 }
 
-/// Every agent reports its tasks RUNNING, all of an instance in one command.
+/// Measures applying agent reports that mark every task RUNNING, one command per instance, and then encoding a
+/// snapshot.
 fn report_all(machine: &mut Machine, instances: u64, tasks: u32) {
     let mut commands = Vec::new();
     for number in 1..=instances {
@@ -169,7 +171,7 @@ fn rate(count: u32, took: Duration) -> String {
     format!("{:.0}", f64::from(count) / took.as_secs_f64())
 }
 
-/// 0 where there is no procfs.
+/// Returns the resident memory of this process, or 0 on systems without procfs.
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();

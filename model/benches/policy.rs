@@ -1,4 +1,4 @@
-//! How long the IAM policy evaluator takes for a user with ten policies. Run by `make bench`; never asserted.
+//! Benchmarks the IAM policy evaluator for a user with ten policies. Run by `make bench`; the results are only printed.
 
 use std::hint::black_box;
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! How well tasks are placed: instances used against the least that could hold them and against first fit, and how
-//! evenly zones share each service. Run by `make bench`; never asserted.
+//! Benchmarks placement quality: the number of instances used, compared with a lower bound and with first fit, and how
+//! evenly each service is spread over zones. Run by `make bench`; the results are only printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ mod fixture;
 use fixture::{CLUSTER, Dice, Machine, definition, instance, service, service_key, service_task};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
-/// Hosts that are all alike, and hosts of four kinds: binpack fills the smallest first, so it uses more of those.
+/// The host sizes of two fleets: one uniform, and one with four sizes. Binpack fills the smallest hosts first, so it
+/// uses more of those.
 const FLEETS: [(&str, &[(u32, u32)]); 2] = [
     ("uniform", &[(4_096, 8_192)]),
     ("mixed", &[(2_048, 4_096), (4_096, 8_192), (8_192, 16_384), (4_096, 32_768)]),
@@ -25,15 +26,15 @@ const TASKS: [(u32, u32); 6] =
     [(128, 256), (256, 512), (512, 512), (1_024, 2_048), (256, 4_096), (2_048, 1_024)];
 const SEEDS: u64 = 5;
 
-/// Services, each with its definition and how many tasks it wants.
+/// A workload: services, each with its task definition and desired task count.
 type Mix = Vec<(Service, TaskDefinition, u32)>;
 
-/// What came of placing a mix.
+/// The result of placing all tasks of a workload.
 #[derive(Default)]
 struct Outcome {
     used: BTreeSet<InstanceId>,
     unplaced: u32,
-    /// The largest difference between the zones of one service.
+    /// The largest difference in task count between two zones, for any one service.
     imbalance: usize,
 }
 
@@ -98,7 +99,8 @@ fn mix(services: u64, dice: &mut Dice) -> Mix {
     (0..services).map(one).collect()
 }
 
-/// As many of the largest instances as it takes for the sum of the demand: by each resource, the greater of the two.
+/// Returns a lower bound on the instances needed: how many of the largest instances cover the total demand for CPU or
+/// for memory, whichever takes more.
 fn lower_bound(machine: &Machine, mix: &Mix) -> usize {
     let demand = |of: fn(&Requirements) -> u32| {
         let one = |(_, definition, count): &(Service, TaskDefinition, u32)| {
@@ -126,7 +128,7 @@ fn lower_bound(machine: &Machine, mix: &Mix) -> usize {
     cpu.max(memory)
 }
 
-/// Each task on the first instance that has room.
+/// Places each task on the first instance that has room.
 fn first_fit(machine: &Machine, mix: &Mix) -> Outcome {
     let mut held: BTreeMap<InstanceId, Requirements> = BTreeMap::new();
     let nothing = Requirements::default();

@@ -1,6 +1,7 @@
-//! The access mode of the deployment: whether it is strict, and which roles are in audit mode.
+//! The access mode of the installation: whether strict mode is on, and which roles are in audit mode.
 //!
-//! Policies are in [`crate::iam`]. This decides what a role may do where its policies do not decide alone.
+//! Policies are in [`crate::iam`]. The access mode decides what a role may do in the cases that its policies do not
+//! settle.
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -9,21 +10,22 @@ pub(crate) mod apply;
 pub mod validate;
 mod view;
 
-/// The feature level from which policies are enforced. Below it, some controller would ignore them.
+/// The feature level from which IAM policies are enforced. Below it, some controllers would ignore them.
 pub const LEVEL: u32 = 13;
 
-/// The stored mode.
+/// The stored access mode: strict mode and the roles in audit mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
-    /// Whether a role without a policy has no rights.
+    /// Whether strict mode is on, in which a role without a policy has no permissions.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// The roles in audit mode by name, each with its id if it was in IAM. A new role of the same name is enforced.
+    /// The names of the roles in audit mode, each with its role id if it existed in IAM. A recreated role has a
+    /// different id, so its policies are enforced.
     #[serde(default)]
     pub(crate) audited: OrdMap<String, Option<String>>,
 }
 
-/// A change of the mode.
+/// A change to the access mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Ends audit mode for these roles.
@@ -36,18 +38,19 @@ pub enum Command {
     SetStrict(bool),
 }
 
-/// What decides about the calls of a role.
+/// How the calls of a role are authorised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Its policies.
+    /// The role's policies are enforced.
     Enforced,
-    /// It has no policy, or is not in IAM, and has the default rights.
+    /// The role has no policy, or does not exist in IAM, and has the default permissions.
     Unrestricted,
-    /// It has the rights that it had before policies were enforced. What enforcement would deny is recorded.
+    /// The role retains the permissions that it had before policies were enforced. Calls that its policies would deny
+    /// are recorded.
     Audit,
 }
 
-/// The name of the role that a name or an ARN refers to. Names are unique, so the path and account do not count.
+/// Extracts the role name from a name or an ARN. Role names are unique, so the path and account are ignored.
 pub fn role_name(reference: &str) -> &str {
     reference.rsplit('/').next().unwrap_or(reference)
 }
@@ -55,7 +58,7 @@ pub fn role_name(reference: &str) -> &str {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing to store.
+    /// Returns true if strict mode is off and no role is in audit mode, so there is nothing to store.
     pub fn is_empty(&self) -> bool {
         !self.is_strict && self.audited.is_empty()
     }

@@ -1,5 +1,5 @@
-//! Certificates that load balancers prove themselves with. Their private keys are sealed by whoever proposes them: the state never holds one in
-//! the clear.
+//! Certificate Manager (ACM): the TLS certificates that load balancers serve. Private keys are sealed (encrypted)
+//! before a command is proposed, so the state never holds one in plaintext.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,58 +18,60 @@ pub mod limits;
 pub mod validate;
 mod view;
 
-/// A certificate that somebody brought, or that is issued.
+/// A TLS certificate that was either imported or requested through ACM.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// Stands in its ARN.
+    /// The id in the certificate's ARN.
     pub id: String,
-    /// Whom it is for, who vouches for it, and until when.
+    /// The certificate's details, such as its domain names, issuer and validity period.
     pub spec: Wire<pb::CertificateDetail>,
-    /// As PEM.
+    /// The certificate in PEM format. Empty until a requested certificate is issued.
     pub body_pem: String,
-    /// Those of the authorities above it, as PEM.
+    /// The chain of CA certificates, in PEM format.
     pub chain_pem: String,
-    /// Its private key, encrypted under the cluster's sealing key.
+    /// The private key, encrypted with the installation's sealing key.
     pub sealed_key: Vec<u8>,
-    /// When it was first brought, and when last.
+    /// When the certificate was first imported or requested.
     pub created_at: Timestamp,
-    /// See above.
+    /// When the certificate was last imported or issued.
     pub imported_at: Timestamp,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
-    /// Counts up with every change. 0 in what was stored before there were any: such a change is not checked.
+    /// Incremented on every change. It is 0 in data stored before certificates had generations, and a `Put` with
+    /// generation 0 skips the staleness check.
     #[serde(default)]
     pub generation: Generation,
-    /// What an ACME server is asked for; nothing for one that somebody brought.
+    /// The parameters and issuance state of a requested certificate, or `None` for an imported certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<Request>,
 }
 
-/// A certificate that is to be issued, and issued again before it ends.
+/// A request for a certificate that Berth issues, and renews before it expires.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// The hosts that it is to be for.
+    /// The domain names that the certificate covers.
     pub names: Vec<String>,
-    /// How its client expects to prove that they are its own. Echoed.
+    /// The validation method that the client requested, `DNS` or `HTTP`. It is only echoed in responses.
     pub method: String,
-    /// By which a repeated request is known.
+    /// The idempotency token, which identifies a repeated request.
     pub token: String,
-    /// What proxies answer to the server, by the token that it asks for.
+    /// The responses that proxies serve for ACME HTTP-01 challenges, by challenge token.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub proofs: BTreeMap<String, String>,
-    /// The private key of the account with the server, sealed. The first certificate makes it, and all others have it from there.
+    /// The sealed private key of the ACME account. It is created for the first certificate, and later certificates copy
+    /// it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sealed_account: Vec<u8>,
-    /// Why the last attempt failed; none after a success.
+    /// Why the last attempt to issue the certificate failed, or `None` after a success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The private CA issues it, because no ACME server was configured when it was requested.
+    /// True if the private CA issues the certificate, because no ACME server was configured when it was requested.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_private: bool,
-    /// Its validation records have names of their own, as on AWS, so that they fit into a hosted zone.
+    /// True if the DNS validation records are named `_TOKEN.DOMAIN`, as on AWS, so that they can be added to a hosted
+    /// zone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_token_records: bool,
-    /// The key algorithm to show, if the request named AWS's default. No effect.
+    /// The key algorithm to report, if the request specified AWS's default. It does not affect the generated key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_algorithm: Option<String>,
 }
@@ -77,32 +79,33 @@ pub struct Request {
 /// The CA that issues requested certificates while no ACME server is configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrivateCa {
-    /// Its self-signed certificate.
+    /// The CA's self-signed certificate.
     pub certificate_pem: String,
-    /// Its private key, sealed for [`CA_SEAL`].
+    /// The CA's private key, sealed with the context [`CA_SEAL`].
     pub sealed_key: Vec<u8>,
 }
 
 /// A failed attempt to issue or renew a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The error, with the server's explanation.
+    /// The error message, including the ACME server's explanation.
     pub reason: String,
-    /// The server's `Retry-After`. It is stored so that it also binds the next leader.
+    /// The ACME server's `Retry-After` time. It is stored so that a new leader also respects it.
     pub retry_after: Option<Timestamp>,
 }
 
-/// For so long it is tried to get a certificate. Source: ACM user guide, "HTTP validation" and "DNS validation".
+/// How long Berth tries to issue a requested certificate before validation times out. Source: ACM user guide, "HTTP
+/// validation" and "DNS validation".
 const PATIENCE: Duration = Duration::from_secs(72 * 60 * 60);
 
-/// A change of certificates.
+/// A change to the stored certificates or the private CA.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Keeps a certificate, or its next generation in its place.
+    /// Stores a new certificate, or replaces an existing one with its next generation.
     Put(Box<Certificate>),
-    /// Takes one out that no listener has.
+    /// Deletes the certificate with this id. Rejected if a listener uses it.
     Delete(String),
-    /// Stores the private CA, unless there is one.
+    /// Stores the private CA, unless one already exists.
     CreateCa(PrivateCa),
 }
 
@@ -112,13 +115,13 @@ pub fn arn(id: &str, scope: &Scope) -> String {
     format!("arn:{partition}:acm:{region}:{account}:certificate/{id}")
 }
 
-/// What the key of the ACME account is sealed for.
+/// The encryption context with which the ACME account's key is sealed.
 pub const ACCOUNT_SEAL: &str = "acme account";
 
-/// What the key of the private CA is sealed for.
+/// The encryption context with which the private CA's key is sealed.
 pub const CA_SEAL: &str = "private ca";
 
-/// What the private key of a certificate is sealed for.
+/// Returns the encryption context with which a certificate's private key is sealed.
 pub fn seal_of(id: &str) -> String {
     format!("certificate:{id}")
 }
@@ -126,7 +129,7 @@ pub fn seal_of(id: &str) -> String {
 // === impl Command ===
 
 impl Command {
-    /// Whether it needs the feature level of the private CA.
+    /// Returns whether the command requires the feature level that introduced the private CA.
     pub(crate) fn is_new(&self) -> bool {
         match self {
             Self::Put(certificate) => certificate
@@ -142,27 +145,28 @@ impl Command {
 // === impl Certificate ===
 
 impl Certificate {
-    /// Whether there is one: what was requested may not be issued yet.
+    /// Returns whether the certificate has been issued or imported. False while a request is pending.
     pub fn is_issued(&self) -> bool {
         !self.body_pem.is_empty()
     }
 
-    /// Whether the private CA issues it.
+    /// Returns whether the private CA issues this certificate.
     pub fn is_private(&self) -> bool {
         self.request.as_ref().is_some_and(|request| request.is_private)
     }
 
-    /// Why the last attempt to issue or renew it failed.
+    /// Returns why the last attempt to issue or renew the certificate failed, if it did.
     pub fn failure(&self) -> Option<&Failure> {
         self.request.as_ref()?.failure.as_ref()
     }
 
-    /// Whether it was requested, and it took too long to prove whose the hosts are.
+    /// Returns whether a requested certificate is still not issued after the validation timeout.
     pub fn is_given_up(&self, now: Timestamp) -> bool {
         !self.is_issued() && now.since(self.created_at) >= PATIENCE
     }
 
-    /// Whether it has to be issued: for the first time, or again when a third of its time is left.
+    /// Returns whether a requested certificate needs to be issued: for the first time, or for renewal once a third of
+    /// its lifetime remains.
     pub fn is_due(&self, now: Timestamp) -> bool {
         if self.request.is_none() || self.is_given_up(now) {
             return false;
@@ -173,7 +177,7 @@ impl Certificate {
     }
 }
 
-/// The refusal to delete a certificate that a listener has.
+/// Returns the error for deleting a certificate that a listener uses.
 pub(crate) fn in_use(arn: &str) -> ApiError {
     ApiError::new(Exception::ResourceInUse, format!("Certificate {arn} is in use."))
 }

@@ -1,7 +1,9 @@
-//! Services that grow and shrink with their load, as Application Auto Scaling has them: what people asked for, and what came of it.
+//! Application Auto Scaling for ECS services: scalable targets with their policies and scheduled actions, and the
+//! resulting scaling activities.
 //!
-//! How many tasks a service should have is decided by functions over samples ([`target_tracking`], [`step`]); its bounds may follow the clock
-//! ([`crate::core::schedule`]). Every change of a count is kept as an [`Activity`] with what it was decided from.
+//! Functions over metric samples decide how many tasks a service should have ([`target_tracking`], [`step`]), and a
+//! schedule can change its bounds ([`crate::core::schedule`]). Every change of the desired count is stored as an
+//! [`Activity`], together with the inputs of the decision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,240 +31,229 @@ mod view;
 
 use step::Steps;
 
-/// The one kind of resource that is scaled here.
+/// The only `ServiceNamespace` that Berth can scale.
 pub const NAMESPACE: &str = "ecs";
-/// What is scaled of it.
+/// The only `ScalableDimension` that Berth can scale.
 pub const DIMENSION: &str = "ecs:service:DesiredCount";
 
-/// Everything of a region.
+/// The Application Auto Scaling state of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     #[serde(default)]
     pub(crate) targets: OrdMap<ServiceKey, Arc<Target>>,
-    /// Of each service, the newest last; bounded by [`limits::ACTIVITIES_PER_SERVICE`]. They outlive their target.
+    /// The scaling activities of each service, newest last, bounded by [`limits::ACTIVITIES_PER_SERVICE`]. They are
+    /// retained after the scalable target is deregistered.
     #[serde(default)]
     pub(crate) activities: OrdMap<ServiceKey, Vector<Arc<Activity>>>,
 }
 
-/// A service whose count may change by itself.
+/// A scalable target: an ECS service whose desired count is scaled automatically.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Target {
-    /// Stands in ARNs.
+    /// The id in the scalable target's ARN.
     pub id: String,
-    /// Which it is.
     pub service: ServiceKey,
-    /// Between which counts.
+    /// The minimum and maximum desired count.
     pub bounds: Bounds,
-    /// As it was given.
+    /// The role ARN from the request, or the service-linked role by default.
     pub role_arn: String,
-    /// What is held up.
+    /// The kinds of scaling that are suspended.
     pub suspended: Suspended,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What people mark it with.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// By name.
+    /// The scaling policies, by name.
     #[serde(default)]
     pub policies: BTreeMap<String, Policy>,
-    /// By name.
+    /// The scheduled actions, by name.
     #[serde(default)]
     pub schedules: BTreeMap<String, ScheduledAction>,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// The fewest and the most tasks that a service is given.
+/// The minimum and maximum desired count of a service, both inclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
-    /// The fewest.
     pub min: u32,
-    /// The most.
     pub max: u32,
 }
 
-/// What does not happen for now.
+/// The kinds of scaling that are suspended for a scalable target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspended {
-    /// Fewer tasks by policies.
+    /// Whether policies are prevented from removing tasks.
     pub scaling_in: bool,
-    /// More tasks by policies.
+    /// Whether policies are prevented from adding tasks.
     pub scaling_out: bool,
-    /// Whatever the clock asks for.
+    /// Whether scheduled actions are suspended.
     pub schedules: bool,
 }
 
-/// By what a count follows the load.
+/// A scaling policy, which adjusts a service's desired count to its load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Stands in ARNs and in the names of its alarms.
+    /// The id in the policy's ARN and in the names of its alarms.
     pub id: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What it was made with, as it is shown.
+    /// The policy's configuration from the request, which the API returns unchanged.
     pub spec: Wire<pb::ScalingPolicy>,
-    /// What that means.
+    /// The scaling rule parsed from `spec`.
     pub rule: Rule,
 }
 
-/// How a policy decides.
+/// The type and parameters of a scaling policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Rule {
-    /// It keeps a metric near a value.
+    /// Target tracking: holds a metric near a target value.
     Track(Tracking),
-    /// Alarms have it go a step.
+    /// Step scaling: adjusts the desired count in steps when an alarm fires.
     Step(Steps),
 }
 
-/// Keeps a metric near a value.
+/// The parameters of a target tracking policy, which holds a metric near a target value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Tracking {
-    /// The metric.
     pub metric: Metric,
-    /// The value.
+    /// The target value of the metric.
     pub target: f64,
-    /// How long a count that was raised is not raised further, but for a higher one.
+    /// The cooldown after a scale-out. During it, the policy scales out again only to a higher count than last time.
     pub out_cooldown: Duration,
-    /// How long a count that was lowered is not lowered further.
+    /// The cooldown after a scale-in, during which the policy does not scale in again.
     pub in_cooldown: Duration,
-    /// It never takes tasks away.
+    /// If true, the policy never scales in (`DisableScaleIn`).
     pub only_out: bool,
 }
 
-/// What the load of a service is measured by.
+/// The metric that a target tracking policy uses to measure a service's load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Metric {
-    /// Percent of the CPU that its tasks reserve.
+    /// CPU usage, as a percentage of the CPU that the service's tasks reserve.
     Cpu,
-    /// Percent of the memory that its tasks reserve.
+    /// Memory usage, as a percentage of the memory that the service's tasks reserve.
     Memory,
-    /// Requests a minute that a target group gets, for each task.
+    /// The number of requests per minute to a target group, per task.
     Requests {
-        /// The ARN of the group.
+        /// The ARN of the target group.
         target_group: String,
     },
-    /// What queries of metrics come to, for each task.
+    /// The result of CloudWatch metric queries, treated as a per-task value.
     Custom {
-        /// One of them is returned.
+        /// The metric queries. Exactly one of them has `ReturnData` set.
         queries: Vec<Wire<watch::MetricDataQuery>>,
     },
 }
 
-/// New bounds at a time.
+/// A scheduled change to the minimum or maximum desired count of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScheduledAction {
-    /// Stands in its ARN.
+    /// The id in the scheduled action's ARN.
     pub id: String,
-    /// When it was made, or changed last.
+    /// When the action was created or last updated.
     pub created_at: Timestamp,
-    /// As it was given.
+    /// The schedule expression from the request, such as `rate(1 hour)`.
     pub schedule: String,
-    /// The name of a time zone; UTC when it is empty.
+    /// The name of the schedule's time zone. Empty means UTC.
     pub timezone: String,
-    /// Not before.
+    /// The action does not run before this time.
     pub start: Option<Timestamp>,
-    /// Not after.
+    /// The action does not run after this time.
     pub end: Option<Timestamp>,
-    /// What becomes of the bounds; what is absent stays.
+    /// The new minimum count, or `None` to leave it unchanged.
     pub min: Option<u32>,
-    /// As above.
+    /// The new maximum count, or `None` to leave it unchanged.
     pub max: Option<u32>,
-    /// For which time it was carried out last.
+    /// When the action last ran, or `None` if it has not run yet.
     #[serde(default)]
     pub fired_at: Option<Timestamp>,
 }
 
-/// A change of a count, or why there was none.
+/// A scaling activity: a change of a service's desired count, or a record of why a change was blocked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Activity {
-    /// In the shape of a UUID.
+    /// The activity id, formatted as a UUID.
     pub id: String,
-    /// When it was decided.
+    /// When the scaling decision was made.
     pub at: Timestamp,
-    /// How many tasks were wanted before.
+    /// The desired count before the activity.
     pub from: u32,
-    /// How many are wanted now.
+    /// The desired count after the activity.
     pub to: u32,
-    /// Within which bounds.
+    /// The minimum and maximum count in effect for the decision.
     pub bounds: Bounds,
-    /// Who decided it.
+    /// The policy or scheduled action that triggered the activity.
     pub cause: Cause,
-    /// What was measured: for people.
+    /// A human-readable description of the measurements behind the decision.
     pub inputs: String,
-    /// Why nothing changed, if nothing did.
+    /// Why the desired count did not change, or `None` if it did.
     #[serde(default)]
     pub obstacle: Option<Obstacle>,
 }
 
-/// Who decided on an activity.
+/// The trigger of a scaling activity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// A policy.
     Policy {
-        /// Its name.
         name: String,
-        /// The name of the alarm that stands for its decision.
+        /// The name of the alarm that is reported as having triggered the policy.
         alarm: String,
     },
-    /// A scheduled action.
     Schedule {
-        /// Its name.
         name: String,
     },
 }
 
-/// Why a count stayed though a policy wanted another. Source: Application Auto Scaling API, `NotScaledReason`.
+/// Why the desired count did not change although a policy wanted to scale. Source: Application Auto Scaling API,
+/// `NotScaledReason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// There are as many as there may be.
+    /// The service already has its maximum number of tasks.
     AlreadyAtMaxCapacity,
 }
 
-/// A change of the tables.
+/// A change to the Application Auto Scaling state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes a target, or replaces it by its next generation.
+    /// Creates a scalable target, or replaces it with its next generation.
     PutTarget(Box<Target>),
-    /// Takes a target out, with its policies and schedules.
+    /// Deletes a scalable target, with its policies and scheduled actions.
     DeleteTarget(ServiceKey),
-    /// Gives a service another count, or keeps why not. From the scaling planner.
+    /// Sets a service's desired count, or records why it could not be scaled. Proposed by the scaling planner.
     Scale(Scaling),
-    /// Carries out a scheduled action. From the same.
+    /// Runs a scheduled action. Proposed by the scaling planner.
     Fire(Firing),
 }
 
-/// A count that was decided on.
+/// A planner's decision about a service's desired count.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scaling {
-    /// The service.
     pub service: ServiceKey,
     /// The generation of the service that the planner saw.
     pub generation: Generation,
-    /// What it came to.
+    /// The activity to record, which holds the new desired count.
     pub activity: Activity,
 }
 
-/// A scheduled action whose time has come.
+/// One run of a scheduled action that is due.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Firing {
-    /// The service.
     pub service: ServiceKey,
-    /// The generation of the target that the planner saw.
+    /// The generation of the scalable target that the planner saw.
     pub generation: Generation,
-    /// The name of the action.
+    /// The name of the scheduled action.
     pub action: String,
-    /// For which time.
+    /// The time of this run.
     pub at: Timestamp,
-    /// The bounds that follow; none when actions are suspended: then its time is lost.
+    /// The new bounds. `None` while scheduled actions are suspended, in which case this run is skipped.
     pub bounds: Option<Bounds>,
-    /// The count that follows, if it is another.
+    /// The change of the desired count, if it lies outside the new bounds.
     pub scaling: Option<Scaling>,
 }
 
 // === impl Command ===
 
 impl Command {
-    /// From which level on it may be in the log.
+    /// Returns the minimum feature level at which this command may be written to the Raft log.
     pub(crate) fn level(&self) -> u32 {
         let is_custom = |policy: &Policy| {
             matches!(&policy.rule, Rule::Track(Tracking { metric: Metric::Custom { .. }, .. }))
@@ -277,33 +268,33 @@ impl Command {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing that anybody could ask for.
+    /// Returns true if there are no scalable targets and no scaling activities.
     pub fn is_empty(&self) -> bool {
         self.targets.is_empty() && self.activities.is_empty()
     }
 
-    /// Every target, by service.
+    /// Returns all scalable targets, ordered by service.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         self.targets.values().map(AsRef::as_ref)
     }
 
-    /// The target of a service.
+    /// Returns the scalable target of a service.
     pub fn target(&self, service: &ServiceKey) -> Option<&Target> {
         self.targets.get(service).map(AsRef::as_ref)
     }
 
-    /// What became of a service, the newest first.
+    /// Returns the scaling activities of a service, newest first.
     pub fn activities<'a>(&'a self, service: &ServiceKey) -> impl Iterator<Item = &'a Activity> + use<'a> {
         self.activities.get(service).into_iter().flat_map(|list| list.iter().rev()).map(AsRef::as_ref)
     }
 
-    /// A service is gone for good.
+    /// Removes the scalable target and the activities of a service that was permanently deleted.
     pub(crate) fn forget(&mut self, service: &ServiceKey) {
         self.targets.remove(service);
         self.activities.remove(service);
     }
 
-    /// The services that have activities.
+    /// Returns the services that have scaling activities.
     pub fn scaled(&self) -> impl Iterator<Item = &ServiceKey> {
         self.activities.keys()
     }
@@ -312,17 +303,16 @@ impl Tables {
 // === impl Target ===
 
 impl Target {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.scalable_target(&self.id)
     }
 
-    /// What the API calls the service.
+    /// Returns the service's `ResourceId`, in the form `service/CLUSTER/NAME`.
     pub fn resource_id(&self) -> String {
         resource_id(&self.service)
     }
 
-    /// The ARN of one of its policies.
+    /// Returns the ARN of one of the target's scaling policies.
     pub fn policy_arn(&self, name: &str, policy: &Policy, scope: &Scope) -> String {
         scope.autoscaling(format_args!(
             "scalingPolicy:{}:resource/{NAMESPACE}/{}:policyName/{name}",
@@ -331,7 +321,7 @@ impl Target {
         ))
     }
 
-    /// The ARN of one of its scheduled actions.
+    /// Returns the ARN of one of the target's scheduled actions.
     pub fn action_arn(&self, name: &str, action: &ScheduledAction, scope: &Scope) -> String {
         scope.autoscaling(format_args!(
             "scheduledAction:{}:resource/{NAMESPACE}/{}:scheduledActionName/{name}",
@@ -340,14 +330,14 @@ impl Target {
         ))
     }
 
-    /// The name of one of the two alarms that stand for a policy which keeps a metric near a value.
+    /// Returns the name of the high or the low alarm that represents a target tracking policy.
     pub fn alarm(&self, policy: &Policy, is_high: bool) -> String {
         let side = if is_high { "High" } else { "Low" };
         format!("TargetTracking-{}-Alarm{side}-{}", self.resource_id(), policy.id)
     }
 }
 
-/// What the API calls a service.
+/// Returns a service's `ResourceId`, in the form `service/CLUSTER/NAME`.
 pub fn resource_id(service: &ServiceKey) -> String {
     format!("service/{service}")
 }
@@ -355,7 +345,7 @@ pub fn resource_id(service: &ServiceKey) -> String {
 // === impl Bounds ===
 
 impl Bounds {
-    /// The nearest count that is allowed.
+    /// Clamps a task count to the bounds.
     pub fn clamp(self, count: u32) -> u32 {
         count.clamp(self.min, self.max.max(self.min))
     }
@@ -364,7 +354,7 @@ impl Bounds {
 // === impl Activity ===
 
 impl Activity {
-    /// What people hear of it.
+    /// Returns the activity's `Description` text for the API.
     pub fn description(&self) -> String {
         match self.obstacle {
             None => format!("Setting desired count to {}.", self.to),
@@ -372,7 +362,7 @@ impl Activity {
         }
     }
 
-    /// Who decided it, in words that tools know.
+    /// Returns the activity's `Cause` text, in the wording that AWS tools recognise.
     pub fn cause(&self) -> String {
         match &self.cause {
             Cause::Policy { name, alarm } => {
@@ -391,7 +381,7 @@ impl Activity {
 // === impl Obstacle ===
 
 impl Obstacle {
-    /// As the API spells it.
+    /// Returns the reason code as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::AlreadyAtMaxCapacity => "AlreadyAtMaxCapacity",

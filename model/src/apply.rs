@@ -1,7 +1,8 @@
-//! Carrying out commands. `apply` checks and records; it never decides, reads a clock or makes an id.
+//! The shared types for applying commands to the state. `apply` only checks and records: it never makes a decision,
+//! reads a clock or generates an id.
 //!
-//! Every controller applies the same log, so everything here is a function of the state and the command. A command
-//! is checked in full before the first change: a rejection changes nothing.
+//! Every controller applies the same log, so everything here is a function of the state and the command. A command is
+//! checked in full before the first change, so a rejection changes nothing.
 
 use crate::change::Change;
 use crate::command::{Outcome, Rejection, Reply};
@@ -11,27 +12,27 @@ use crate::core::time::Timestamp;
 use crate::state::shared::Shared;
 use crate::state::{Ended, HistoryEntry, Installation, State};
 
-/// What became of a command, and what it touched.
+/// The result of applying a command, and the resources that it changed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
-    /// For whoever proposed it.
+    /// The reply for the proposer of the command.
     pub reply: Reply,
-    /// For whoever waits for changes; empty when it was rejected.
+    /// The changes to publish to watchers. Empty if the command was rejected.
     pub changes: Vec<Change>,
-    /// Where they are, unless in the deployment's own region.
+    /// The region of the changes, or `None` for the installation's home region.
     pub region: Option<Region>,
 }
 
-/// The state under change, and what one command may know.
+/// The mutable state and the other inputs for applying one command.
 ///
-/// `S` is [`Installation`] for a command that changes what all regions share.
+/// `S` is [`Installation`] for a command that changes the state shared by all regions.
 pub(crate) struct Context<'a, S = State> {
     pub(crate) state: &'a mut S,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
     pub(crate) shared: Shared,
     pub(crate) changes: Vec<Change>,
-    /// Whether the history has new lines.
+    /// Whether the command added entries to the event history.
     pub(crate) noted: bool,
 }
 
@@ -50,7 +51,7 @@ impl<'a, S> Context<'a, S> {
 }
 
 impl Context<'_, Installation> {
-    /// Does a part of the command in the home region.
+    /// Runs part of an installation-wide command against the state of the home region.
     pub(crate) fn in_home<T>(&mut self, work: impl FnOnce(&mut Context<'_>) -> T) -> T {
         let mut home = Context::<State>::new(self.state, self.revision, self.now, self.shared);
         (home.changes, home.noted) = (std::mem::take(&mut self.changes), self.noted);
@@ -65,7 +66,7 @@ impl Context<'_> {
         self.state.ended_at.insert(what, self.now);
     }
 
-    /// Adds a line to the history, the oldest making room.
+    /// Appends an entry to the event history, and drops the oldest entries if it is full.
     pub(crate) fn note(
         &mut self,
         cluster: &ClusterName,
@@ -95,7 +96,7 @@ pub(crate) fn gone(kind: &'static str, id: impl ToString) -> Rejection {
     Rejection::Gone { kind: kind.into(), id: id.to_string() }
 }
 
-/// The rejection of a command of the installation that was addressed to a region.
+/// Returns the rejection for an installation-wide command that was addressed to a region.
 pub(crate) fn not_regional() -> Rejection {
     Rejection::Malformed("this command changes the installation, not a region".into())
 }

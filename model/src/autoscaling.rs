@@ -1,6 +1,7 @@
-//! EC2 Auto Scaling: groups, their machines, and what the machine drivers offer.
+//! EC2 Auto Scaling: groups, their machines, and the shapes and images that the machine drivers offer.
 //!
-//! Every step of a machine's life is in the log before a driver is called, so a new leader resumes it.
+//! Every step in a machine's lifecycle is written to the Raft log before a driver is called, so a new leader can resume
+//! it.
 
 use std::sync::Arc;
 
@@ -28,27 +29,28 @@ pub use group::{Group, Status};
 pub use machine::Machine;
 pub use refresh::Refresh;
 
-/// The feature level of groups, launch templates, capacity provider strategies and managed daemons.
+/// The feature level that introduced Auto Scaling groups, launch templates, capacity provider strategies and managed
+/// daemons.
 pub const LEVEL: u32 = 15;
 
-/// The attribute with the name of a host's group.
+/// The container instance attribute that holds the name of the host's Auto Scaling group.
 pub(crate) const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
 
-/// See the module. Maps are keyed by group name unless they say otherwise.
+/// The EC2 Auto Scaling state of one region. Maps are keyed by group name unless documented otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
     pub(crate) groups: OrdMap<String, Arc<Group>>,
     pub(crate) statuses: OrdMap<String, Arc<Status>>,
-    /// By group and id.
+    /// The machines, keyed by group name and machine id.
     pub(crate) machines: OrdMap<(String, String), Arc<Machine>>,
-    /// Oldest first.
+    /// The scaling activities of each group, oldest first.
     pub(crate) activities: OrdMap<String, Vector<Activity>>,
-    /// Oldest first. Only the last one can be active.
+    /// The instance refreshes of each group, oldest first. Only the last one can be in progress.
     pub(crate) refreshes: OrdMap<String, Vector<Refresh>>,
     /// Scaling policies and scheduled actions.
     pub scaling: scaling::Tables,
-    /// Only the deployment's own region has them.
+    /// The machine drivers. They are stored only in the installation's home region.
     pub drivers: Drivers,
 }
 
@@ -59,48 +61,47 @@ impl Tables {
         self.groups.is_empty() && self.drivers.is_empty()
     }
 
-    /// A group by its name.
     pub fn group(&self, name: &str) -> Option<&Arc<Group>> {
         self.groups.get(name)
     }
 
-    /// All groups, by name.
+    /// Returns all Auto Scaling groups, ordered by name.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
         self.groups.values()
     }
 
-    /// What the planner has recorded about a group.
+    /// Returns the status that the planner has recorded for a group.
     pub fn status(&self, group: &str) -> Option<&Arc<Status>> {
         self.statuses.get(group)
     }
 
-    /// The machines of a group, by id.
+    /// Returns the machines of a group, ordered by id.
     pub fn machines_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<Machine>> {
         let from = (group.to_owned(), String::new());
         self.machines.range(from..).take_while(move |(key, _)| key.0 == group).map(|(_, machine)| machine)
     }
 
-    /// The machines of all groups.
+    /// Returns the machines of all groups.
     pub fn machines(&self) -> impl Iterator<Item = &Arc<Machine>> {
         self.machines.values()
     }
 
-    /// A machine of any group.
+    /// Finds a machine by id, in any group.
     pub fn machine(&self, id: &str) -> Option<&Arc<Machine>> {
         self.groups.keys().find_map(|group| self.machines.get(&(group.clone(), id.to_owned())))
     }
 
-    /// The activities of a group, newest first.
+    /// Returns the scaling activities of a group, newest first.
     pub fn activities(&self, group: &str) -> impl Iterator<Item = &Activity> {
         self.activities.get(group).into_iter().flat_map(|all| all.iter().rev())
     }
 
-    /// The instance refreshes of a group, newest first.
+    /// Returns the instance refreshes of a group, newest first.
     pub fn refreshes(&self, group: &str) -> impl Iterator<Item = &Refresh> {
         self.refreshes.get(group).into_iter().flat_map(|all| all.iter().rev())
     }
 
-    /// The instance refresh that is in progress.
+    /// Returns the group's instance refresh that is in progress, if any.
     pub fn active_refresh(&self, group: &str) -> Option<&Refresh> {
         self.refreshes(group).next().filter(|refresh| refresh.ended.is_none())
     }

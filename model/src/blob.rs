@@ -1,3 +1,3 @@
-//! What the state says about the blob store. The bytes themselves are never in the state.
+//! The replicated state's references to the blob store. Blob contents are never in the state.
 
 pub mod view;

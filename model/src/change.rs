@@ -1,45 +1,43 @@
-//! What an applied command touched, for whoever waits for it. Says where to look, never what to do.
+//! Change notifications for watchers of the state. A change identifies the resource that a command modified, never an
+//! action to take.
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskDefinitionKey, TaskId};
 
-/// Something that changed.
+/// A resource that an applied command modified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A cluster was made, changed or deleted.
+    /// A cluster was created, updated or deleted.
     Cluster(ClusterName),
-    /// A task definition changed its status, or is new or gone.
+    /// A task definition was registered or deleted, or changed its status.
     TaskDefinition(TaskDefinitionKey),
-    /// What is wanted of a service changed, or one of its deployments did.
+    /// A service's desired state or one of its deployments changed.
     Service(ServiceKey),
-    /// A task is new, changed or gone.
+    /// A task was created, updated or deleted.
     Task {
-        /// The task.
         id: TaskId,
-        /// Where it is.
+        /// The container instance that the task is placed on.
         instance: InstanceId,
-        /// Whose it is, if a service's.
+        /// The service that owns the task, if any.
         service: Option<ServiceKey>,
     },
-    /// An instance is new, changed or gone.
+    /// A container instance was registered, updated or deleted.
     Instance {
-        /// The instance.
         id: InstanceId,
-        /// Its cluster.
         cluster: ClusterName,
-        /// Whether it came to offer more than before: tasks that did not fit may fit now.
+        /// Whether the instance has more to offer than before, so that tasks which did not fit may fit now.
         offers_more: bool,
     },
-    /// What an agent should run changed.
+    /// The manifest of an instance (the tasks that its agent should run) changed.
     Manifest(InstanceId),
     /// An access key changed.
     AccessKey(String),
     /// A security group changed.
     SecurityGroup(String),
-    /// A VPC, one of its resources or the letter of a zone changed.
+    /// A VPC, one of its resources or the letter assigned to an availability zone changed.
     Vpc,
-    /// An alarm was made or changed.
+    /// An alarm or an alarm mute rule changed.
     Alarm(String),
     /// The history that `berth events` shows has new entries.
     History,

@@ -1,6 +1,7 @@
 //! CloudFormation: stacks, their resources, events and change sets.
 //!
-//! The model only records. The controller reads templates and decides each step, because both need the API (ADR 48).
+//! The model only records stacks. The controller evaluates templates and decides each step, because both need the API
+//! (ADR 48).
 
 pub mod apply;
 mod command;
@@ -21,37 +22,37 @@ pub use stack::{
     Stack, Status,
 };
 
-/// The feature level of stacks.
+/// The feature level that stacks require.
 pub const LEVEL: u32 = 16;
 
 /// The stacks of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The existing stacks, by name.
     pub(crate) stacks: OrdMap<String, Arc<Stack>>,
-    /// The most recently deleted ones, oldest first, without their templates.
+    /// The most recently deleted stacks, oldest first, without their templates.
     pub(crate) deleted: Vector<Arc<Stack>>,
 }
 
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there are no stacks, deleted ones included.
+    /// Returns whether there are no stacks, not even deleted ones.
     pub fn is_empty(&self) -> bool {
         self.stacks.is_empty() && self.deleted.is_empty()
     }
 
-    /// The stacks that exist, by name.
+    /// Returns the existing stacks, ordered by name.
     pub fn stacks(&self) -> impl Iterator<Item = &Arc<Stack>> {
         self.stacks.values()
     }
 
-    /// The stacks that were deleted recently, oldest first.
+    /// Returns the recently deleted stacks, oldest first.
     pub fn deleted(&self) -> impl Iterator<Item = &Arc<Stack>> {
         self.deleted.iter()
     }
 
-    /// The stack with this name or ARN. Only its ARN finds a deleted one.
+    /// Returns the stack with this name or ARN. A deleted stack can only be found by its ARN.
     pub fn stack(&self, reference: &str) -> Option<&Arc<Stack>> {
         if !reference.starts_with("arn:") {
             return self.stacks.get(reference);
@@ -60,18 +61,18 @@ impl Tables {
         named.into_iter().chain(&self.deleted).find(|stack| stack.id == reference)
     }
 
-    /// The stack that exports this name, and the output.
+    /// Returns the stack that exports `name`, and the exported output.
     pub fn export(&self, name: &str) -> Option<(&Arc<Stack>, &Output)> {
         self.exports().find(|(_, output)| output.export.as_deref() == Some(name))
     }
 
-    /// All exported outputs.
+    /// Returns all exported outputs, each with its stack.
     pub fn exports(&self) -> impl Iterator<Item = (&Arc<Stack>, &Output)> {
         let outputs = self.stacks().flat_map(|stack| stack.outputs.iter().map(move |output| (stack, output)));
         outputs.filter(|(_, output)| output.export.is_some())
     }
 
-    /// The stacks that import this name, or would after a rollback.
+    /// Returns the stacks that import `name`, or would import it after a rollback.
     pub fn importers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Stack>> {
         self.stacks().filter(move |stack| {
             let imports = |definition: &Arc<Definition>| definition.imports.contains_key(name);

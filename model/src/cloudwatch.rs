@@ -1,6 +1,7 @@
-//! Alarms, as CloudWatch has them, and how metrics are asked for.
+//! CloudWatch alarms and metric queries.
 //!
-//! Metrics themselves are not in the log: every controller keeps them beside it. What alarms are, how they are and how they were is here.
+//! Metric data is not in the Raft log: every controller stores it separately. The replicated state holds the alarms'
+//! definitions, states and history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,209 +42,206 @@ use metric::{Metric, Statistic};
 use mute::MuteRule;
 use suppress::Suppressor;
 
-/// Everything of a region.
+/// The CloudWatch state of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The alarms, by name.
     #[serde(default)]
     pub(crate) alarms: OrdMap<String, Arc<Alarm>>,
-    /// By name.
+    /// The alarm mute rules, by name.
     #[serde(default)]
     pub(crate) mutes: OrdMap<String, Arc<MuteRule>>,
-    /// What became of alarms, the newest last.
+    /// The alarm history, oldest first.
     #[serde(default)]
     pub(crate) history: Vector<Arc<HistoryItem>>,
-    /// By name.
+    /// The dashboards, by name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) dashboards: OrdMap<String, Arc<Dashboard>>,
 }
 
-/// An alarm, and how it is.
+/// An alarm's configuration and current state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// What it was made with, as it is shown; what changes is empty in it.
+    /// The configuration as the API returns it. Fields that change over time, such as the state, are empty.
     pub spec: Wire<pb::MetricAlarm>,
-    /// What it looks at.
+    /// The metric data or the other alarms that this alarm watches.
     pub subject: Subject,
-    /// Whether anything follows from its state.
+    /// Whether the alarm's actions are enabled.
     pub is_enabled: bool,
-    /// When it was made or changed last.
+    /// When the alarm was created or last updated.
     pub updated_at: Timestamp,
-    /// What people mark it with.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Counts up with every change but those of its state.
+    /// Incremented by every update of the alarm, but not by state transitions.
     pub generation: Generation,
-    /// How it is. A change of the alarm leaves that as it is.
+    /// The current state and its reason. Updating the alarm preserves it.
     #[serde(default)]
     pub standing: Standing,
-    /// What keeps its actions back.
+    /// The alarm that suppresses this alarm's actions, if any.
     #[serde(default)]
     pub suppressor: Option<Suppressor>,
 }
 
-/// How an alarm is.
+/// An alarm's current state, the reason for it, and the progress of its actions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Standing {
-    /// Its state.
     pub state: AlarmState,
-    /// Why, for people.
+    /// The human-readable state reason.
     pub reason: String,
-    /// Why, for programs: JSON.
+    /// The machine-readable state reason, as JSON.
     pub evidence: String,
-    /// Since when; none before it was looked at.
+    /// When the alarm entered the state; `None` before the first evaluation.
     pub since: Option<Timestamp>,
-    /// The newest figures, the newest last.
+    /// The most recent data points when the alarm entered the state, oldest first.
     #[serde(default)]
     pub recent: Vec<f64>,
-    /// Which actions are over, whatever came of them. Policies act for as long as the state lasts, and never are.
+    /// The actions that have finished, successfully or not. Scaling policies act for as long as the state lasts, so
+    /// they never finish.
     #[serde(default)]
     pub done: Vec<String>,
 }
 
-/// What an alarm looks at.
+/// The input of an alarm: metric data or other alarms.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Subject {
-    /// Figures.
+    /// A metric alarm, with its threshold condition.
     Figures(Watch),
-    /// Other alarms.
+    /// A composite alarm, with the text of its rule.
     Alarms(String),
 }
 
-/// When figures are not as they should be.
+/// The threshold condition of a metric alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Watch {
-    /// Which figures.
+    /// The source of the data points.
     pub of: Figures,
-    /// For how long each stands.
+    /// The time that each data point covers.
     pub period: Duration,
-    /// How many have to be past the threshold.
+    /// The number of data points that must breach the threshold.
     pub need: Need,
-    /// The threshold.
     pub threshold: f64,
-    /// On which side of it they may not be.
+    /// The side of the threshold on which a data point is breaching.
     pub comparison: Comparison,
-    /// What it means that there is none.
+    /// The treatment of missing data points.
     pub missing: Missing,
 }
 
-/// Which figures an alarm looks at.
+/// The source of the data points that an alarm evaluates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Figures {
-    /// Those of a metric.
+    /// A single metric.
     Metric {
-        /// The metric.
         metric: Metric,
-        /// One figure of a time.
+        /// The statistic that reduces the samples of a period to one data point.
         statistic: Statistic,
-        /// Only samples of this unit; empty for all.
+        /// Only samples with this unit are used; empty for all units.
         unit: String,
     },
-    /// Those that one of these queries comes to.
+    /// Metric math queries, exactly one of which returns the data points.
     Math(Vec<Wire<pb::MetricDataQuery>>),
 }
 
-/// Something that became of an alarm.
+/// An entry in the alarm history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HistoryItem {
     /// The name of the alarm.
     pub alarm: String,
-    /// Whether it looks at other alarms.
+    /// Whether the alarm is a composite alarm.
     pub is_composite: bool,
-    /// When.
     pub at: Timestamp,
     /// `ConfigurationUpdate`, `StateUpdate` or `Action`.
     pub kind: String,
-    /// For people.
+    /// A human-readable summary.
     pub summary: String,
-    /// For programs: JSON.
+    /// Machine-readable details, as JSON.
     pub evidence: String,
-    /// Its state before, if that changed.
+    /// The alarm's previous state, if this entry is a state transition.
     #[serde(default)]
     pub from: Option<AlarmState>,
 }
 
-/// A change of the tables.
+/// A change to the CloudWatch tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes an alarm, or replaces it by its next generation. Its state stays.
+    /// Creates an alarm, or replaces it with its next generation. The alarm's state is preserved.
     PutAlarm(Box<Alarm>),
-    /// Takes alarms out.
+    /// Deletes the alarms with these names.
     DeleteAlarms(Vec<String>),
-    /// Alarms are in another state.
+    /// Moves alarms to new states.
     SetStates(Vec<Transition>),
-    /// An action is over.
+    /// Records that an alarm action has finished.
     NoteAction(Deed),
-    /// Makes a rule that mutes alarms, or replaces it.
+    /// Creates or replaces an alarm mute rule.
     PutMute(Box<MuteRule>),
-    /// Takes such a rule out.
+    /// Deletes the alarm mute rule with this name.
     DeleteMute(String),
-    /// Creates a dashboard, or replaces it by its next generation.
+    /// Creates a dashboard, or replaces it with its next generation.
     PutDashboard(Box<Dashboard>),
     /// Deletes dashboards.
     DeleteDashboards(Vec<String>),
-    /// Hands an action that is a URL to the outbox.
+    /// Queues the delivery to a URL action of an alarm in the outbox.
     Notify(Notification),
 }
 
-/// The level from which the outbox delivers to the URLs of alarms.
+/// The feature level from which the outbox delivers the URL actions of alarms.
 pub const NOTIFY_LEVEL: u32 = 18;
 
-/// A state of an alarm that is to be posted to a URL.
+/// A notification of an alarm's state, to be posted to a URL.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Notification {
     /// The name of the alarm.
     pub alarm: String,
     /// When the alarm entered the state.
     pub since: Timestamp,
-    /// The action.
+    /// The alarm action: the URL to post to.
     pub url: String,
-    /// Identifies the delivery in all its attempts.
+    /// Identifies the delivery. It is the same for all attempts.
     pub token: String,
     /// The JSON to post.
     pub body: String,
 }
 
-/// An action of an alarm that was carried out, or will not be.
+/// The outcome of an alarm action that has run, or will never run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deed {
     /// The name of the alarm.
     pub alarm: String,
-    /// Since when it has been in the state that asked for it.
+    /// When the alarm entered the state that triggered the action.
     pub since: Timestamp,
-    /// The action.
+    /// The action's ARN or URL.
     pub action: String,
-    /// Why it was not carried out; empty when it was.
+    /// The reason why the action did not run; empty if it succeeded.
     pub failure: String,
 }
 
-/// The name of the alarm that a text means: its name, or its ARN in this account and region.
+/// Returns the alarm name in `text`, which is a name or an ARN. Returns `None` for an ARN that is not of an alarm in
+/// this account and region.
 pub fn name_in<'a>(text: &'a str, scope: &Scope) -> Option<&'a str> {
     if text.starts_with("arn:") { text.strip_prefix(scope.alarm("").as_str()) } else { Some(text) }
 }
 
-/// Whether an action is to tell somebody.
+/// Returns whether an alarm action is an HTTP or HTTPS URL.
 pub fn is_url(action: &str) -> bool {
     action.starts_with("http://") || action.starts_with("https://")
 }
 
-/// An alarm is in another state.
+/// A state transition of an alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transition {
-    /// Its name.
+    /// The name of the alarm.
     pub alarm: String,
-    /// The generation that was looked at; what became of another says nothing of it.
+    /// The generation of the alarm that was evaluated. The transition is ignored if the alarm has been updated since.
     pub generation: Generation,
-    /// How it is now.
+    /// The alarm's new state and its reason.
     pub standing: Standing,
 }
 
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing that anybody could ask for.
+    /// Returns whether all tables, including the history, are empty.
     pub fn is_empty(&self) -> bool {
         self.alarms.is_empty()
             && self.mutes.is_empty()
@@ -251,23 +249,22 @@ impl Tables {
             && self.dashboards.is_empty()
     }
 
-    /// Every alarm, by name.
+    /// Returns all alarms, ordered by name.
     pub fn alarms(&self) -> impl Iterator<Item = &Alarm> {
         self.alarms.values().map(AsRef::as_ref)
     }
 
-    /// An alarm by its name.
     pub fn alarm(&self, name: &str) -> Option<&Alarm> {
         self.alarms.get(name).map(AsRef::as_ref)
     }
 
-    /// How an alarm was at a time, as far as that is remembered.
+    /// Returns the state that an alarm had at `at`, as far as the retained history shows.
     pub fn state_at(&self, alarm: &Alarm, at: Timestamp) -> AlarmState {
         let later = self.history().take_while(|item| item.at > at).filter(|item| item.alarm == alarm.name);
         later.filter_map(|item| item.from).last().unwrap_or(alarm.standing.state)
     }
 
-    /// What became of alarms, the newest first.
+    /// Returns the alarm history, newest first.
     pub fn history(&self) -> impl Iterator<Item = &HistoryItem> {
         self.history.iter().rev().map(AsRef::as_ref)
     }
@@ -276,7 +273,7 @@ impl Tables {
 // === impl Command ===
 
 impl Command {
-    /// From which level on it may be in the log.
+    /// Returns the feature level that the command requires.
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Notify(_) => NOTIFY_LEVEL,
@@ -296,17 +293,16 @@ impl Command {
 // === impl Alarm ===
 
 impl Alarm {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.alarm(&self.name)
     }
 
-    /// Whether it looks at other alarms.
+    /// Returns whether this is a composite alarm, whose state depends on other alarms.
     pub fn is_composite(&self) -> bool {
         matches!(self.subject, Subject::Alarms(_))
     }
 
-    /// Whether a query has a period below a minute, which an older leader would not evaluate.
+    /// Returns whether a query has a period below one minute, which a leader of an older version would not evaluate.
     fn has_short_queries(&self) -> bool {
         let periods = self
             .spec
@@ -325,13 +321,13 @@ impl Alarm {
         }
     }
 
-    /// What is to be done in the present state and is not over.
+    /// Returns the actions of the current state that have not finished.
     pub fn open_actions(&self) -> impl Iterator<Item = &String> {
         let actions = self.actions(self.standing.state).iter();
         actions.filter(|action| !self.standing.done.contains(action))
     }
 
-    /// What is to be done in a state: ARNs and URLs.
+    /// Returns the actions (ARNs and URLs) that are configured for `state`.
     pub fn actions(&self, state: AlarmState) -> &[String] {
         match state {
             AlarmState::Ok => &self.spec.ok_actions,

@@ -1,6 +1,7 @@
-//! Deployments as CodeDeploy has them: which service is deployed how, and which of its service deployments carries one out.
+//! CodeDeploy: applications, deployment groups and deployments.
 //!
-//! There is one engine. A deployment here is a service deployment that was asked for in other words.
+//! CodeDeploy has no deployment engine here. Each CodeDeploy deployment is translated into an ECS service deployment,
+//! which does the work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +19,13 @@ pub mod limits;
 pub mod validate;
 pub mod view;
 
-/// Everything of a region.
+/// The CodeDeploy state of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The applications, by name.
     #[serde(default)]
     pub(crate) applications: OrdMap<String, Arc<Application>>,
-    /// Oldest first; bounded by [`limits::CODE_DEPLOYMENTS`].
+    /// The deployments, oldest first. At most [`limits::CODE_DEPLOYMENTS`] are retained.
     #[serde(default)]
     pub(crate) deployments: Vector<Arc<Deployment>>,
     /// Deployment configurations that users created, by name.
@@ -32,61 +33,58 @@ pub struct Tables {
     pub(crate) configs: OrdMap<String, Wire<pb::DeploymentConfigInfo>>,
 }
 
-/// What deployment groups belong to.
+/// A CodeDeploy application, which contains deployment groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Application {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// Another one of the same name has another.
+    /// A UUID. An application that is recreated under the same name gets a new id.
     pub id: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
-    /// By name.
+    /// The deployment groups, by name.
     pub groups: BTreeMap<String, Group>,
-    /// Counts up with every change.
+    /// Incremented by every change to the application or its groups.
     pub generation: Generation,
 }
 
-/// A service, and how it is deployed.
+/// A deployment group: an ECS service and the settings for deploying it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Group {
-    /// As it is shown.
+    /// The group's settings, as the API returns them.
     pub spec: Wire<pb::DeploymentGroupInfo>,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
 }
 
-/// A deployment that was asked for.
+/// A CodeDeploy deployment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// `d-` and nine letters.
+    /// The id: `d-` followed by nine letters and digits.
     pub id: String,
-    /// What was asked for.
+    /// The request that created the deployment.
     pub spec: Wire<pb::CreateDeploymentRequest>,
-    /// The service.
+    /// The ECS service that is deployed.
     pub service: ServiceKey,
-    /// What carries it out.
+    /// The ECS service deployment that performs this deployment.
     pub record: ServiceDeploymentId,
-    /// When it was asked for.
     pub created_at: Timestamp,
 }
 
-/// A change of the tables.
+/// A change to the CodeDeploy tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes an application, or replaces it by its next generation.
+    /// Creates an application, or replaces it with its next generation.
     PutApplication(Box<Application>),
-    /// Takes one out, with its groups.
+    /// Deletes an application and its deployment groups.
     DeleteApplication(String),
-    /// Notes a deployment, in one entry with the service deployment that carries it out.
+    /// Records a deployment, in the same log entry as the ECS service deployment that performs it.
     Deploy(Box<Deployment>),
     /// Creates a deployment configuration.
     CreateConfig(Wire<pb::DeploymentConfigInfo>),
     /// Deletes a deployment configuration that no group uses.
     DeleteConfig(String),
-    /// Changes the name of an application in its deployments, in one entry with the application itself.
+    /// Updates the application name in an application's deployments, in the same log entry that renames the
+    /// application.
     RenameDeployments {
         /// The old name.
         from: String,
@@ -98,28 +96,27 @@ pub enum Command {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing that anybody could ask for.
+    /// Returns whether all tables are empty.
     pub fn is_empty(&self) -> bool {
         self.applications.is_empty() && self.deployments.is_empty() && self.configs.is_empty()
     }
 
-    /// Every application, by name.
+    /// Returns all applications, ordered by name.
     pub fn applications(&self) -> impl Iterator<Item = &Application> {
         self.applications.values().map(AsRef::as_ref)
     }
 
-    /// An application by its name.
     pub fn application(&self, name: &str) -> Option<&Application> {
         self.applications.get(name).map(AsRef::as_ref)
     }
 
-    /// A deployment group that uses this configuration.
+    /// Returns a deployment group that uses this deployment configuration, if there is one.
     pub(crate) fn user_of(&self, config: &str) -> Option<&Group> {
         let mut groups = self.applications().flat_map(|application| application.groups.values());
         groups.find(|group| group.spec.deployment_config_name() == config)
     }
 
-    /// Every deployment that is remembered, the newest first.
+    /// Returns all retained deployments, newest first.
     pub fn deployments(&self) -> impl Iterator<Item = &Deployment> {
         self.deployments.iter().rev().map(AsRef::as_ref)
     }
@@ -128,7 +125,7 @@ impl Tables {
 // === impl Command ===
 
 impl Command {
-    /// See [`crate::level`].
+    /// Returns the feature level that the command requires; see [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::PutApplication(_) | Self::DeleteApplication(_) | Self::Deploy(_) => 9,

@@ -1,7 +1,8 @@
-//! Commands: the only way the state changes. Everything in them was decided before they reached the log.
+//! Commands, which are the only way to change the state. Every decision in a command is made before it enters the Raft
+//! log.
 //!
-//! They are stored, so they only grow: a new member has a default, a new kind goes to the end of its enum, and
-//! nothing is ever renamed.
+//! Commands are stored, so they can only be extended: a new field has a default, a new variant goes at the end of its
+//! enum, and nothing is ever renamed.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,188 +35,183 @@ mod reply;
 
 pub use reply::{Outcome, RefusedTask, Rejection, Reply};
 
-/// A command on its way through the log.
+/// A command with its metadata, as stored in a Raft log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// What to do.
     pub command: Command,
-    /// When it was decided, by the clock of whoever proposed it. The only "now" that `apply` knows.
+    /// When the command was issued, by the proposer's clock. `apply` uses this as the current time, and has no other
+    /// clock.
     pub issued_at: Timestamp,
-    /// W3C trace context of the call behind it.
+    /// The W3C trace context of the request that caused the command.
     pub traceparent: Option<String>,
 }
 
 // === impl Envelope ===
 
 impl Envelope {
-    /// As it stands in the log.
+    /// Encodes the envelope as MessagePack for the Raft log.
     pub fn encode(&self) -> Vec<u8> {
         rmp_serde::to_vec_named(self).expect("a command always encodes into memory")
     }
 
-    /// What [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         messagepack::from_slice(bytes)
     }
 }
 
-/// A change of the state.
+/// A change to the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Gives a new deployment its identity. Applied once; the same again changes nothing.
+    /// Initialises a new installation with its identity. It takes effect once; repeating it changes nothing.
     Bootstrap(Bootstrap),
     /// Adds or replaces an access key.
     PutAccessKey(AccessKey),
-    /// Makes a cluster; one of that name that is ACTIVE stays as it is.
+    /// Creates a cluster. An existing ACTIVE cluster of that name is left unchanged.
     CreateCluster(Cluster),
-    /// Replaces what is echoed of a cluster.
+    /// Replaces a cluster's `spec`, the settings that the API returns.
     UpdateCluster(Cluster),
-    /// Makes a cluster INACTIVE.
+    /// Marks a cluster as INACTIVE.
     DeleteCluster(ClusterName),
-    /// Adds the next revision of a family.
+    /// Adds the next revision of a task definition family.
     RegisterTaskDefinition(Box<TaskDefinition>),
-    /// Makes a revision INACTIVE.
+    /// Marks a task definition revision as INACTIVE.
     DeregisterTaskDefinition(TaskDefinitionKey),
-    /// Asks for the deletion of INACTIVE revisions.
+    /// Marks INACTIVE task definition revisions for deletion.
     DeleteTaskDefinitions(Vec<TaskDefinitionKey>),
-    /// Makes a service with its first deployment.
+    /// Creates a service with its first deployment.
     CreateService(Box<Service>),
-    /// Changes what is wanted of a service.
+    /// Updates the desired state of a service.
     UpdateService(Box<ServiceUpdate>),
-    /// Makes a service DRAINING.
+    /// Starts deleting a service, by marking it as DRAINING.
     DeleteService(ServiceKey),
-    /// Records how far a service's deployments are. From the service planner.
+    /// Records the progress of a service's deployments. Proposed by the service planner.
     AdvanceService(AdvanceService),
-    /// Starts tasks that were placed.
+    /// Starts tasks on the instances that were chosen for them.
     StartTasks(StartTasks),
-    /// Says of tasks that they should stop.
+    /// Sets the desired status of tasks to STOPPED.
     StopTasks(StopTasks),
-    /// Registers an instance, or what it now offers.
+    /// Registers a container instance, or updates the resources that it offers.
     RegisterInstance(Box<ContainerInstance>),
-    /// Sets instances ACTIVE or DRAINING.
+    /// Sets container instances to ACTIVE or DRAINING.
     SetInstanceStatus(SetInstanceStatus),
-    /// Takes an instance out; with `force` also when tasks are on it.
+    /// Deregisters a container instance.
     DeregisterInstance {
-        /// The instance.
         id: InstanceId,
-        /// Also with tasks on it, which count as stopped from then on.
+        /// Whether to deregister the instance even if it has tasks, which then count as stopped.
         force: bool,
     },
-    /// Declares an instance lost, or back.
+    /// Marks a container instance as lost or as reconnected.
     SetInstanceConnected {
-        /// The instance.
         id: InstanceId,
-        /// Whether it is back.
+        /// `true` if the instance has reconnected, `false` if it is lost.
         connected: bool,
     },
-    /// Adds or replaces custom attributes.
+    /// Adds or replaces custom attributes of container instances.
     PutAttributes(Vec<(InstanceId, Attributes)>),
-    /// Takes custom attributes away.
+    /// Removes custom attributes from container instances.
     DeleteAttributes(Vec<(InstanceId, String)>),
-    /// What an agent saw of its tasks.
+    /// Records the observed state of tasks, as reported by their agent.
     ReportTasks {
-        /// The instance the agent speaks for.
+        /// The container instance of the reporting agent.
         instance: InstanceId,
         /// The newest report of each task.
         reports: Vec<TaskReport>,
     },
-    /// Forgets what is over and was kept long enough. From the reaper.
+    /// Removes finished resources whose retention period has ended. Proposed by the reaper.
     Forget(Forget),
-    /// Keeps why tasks of a service found no place, or forgets it. From the service planner.
+    /// Records why tasks of a service could not be placed, or clears that record. Proposed by the service planner.
     RecordRefusal(Box<RecordRefusal>),
     /// Stops a service deployment.
     StopServiceDeployment(StopServiceDeployment),
-    /// Decides for a hook that waits for it.
+    /// Resolves a lifecycle hook that is waiting for a user's decision.
     ContinueServiceDeployment(ContinueServiceDeployment),
-    /// Records what a webhook answered.
+    /// Records the response of a lifecycle hook's webhook.
     RecordHook(RecordHook),
-    /// Deploys an earlier revision of a service again.
+    /// Redeploys an earlier revision of a service.
     RollBackService(Box<RollBackService>),
     /// Changes the task sets of a service.
     ChangeTaskSets(Box<ChangeTaskSets>),
-    /// Puts tags on a resource, or takes them away.
+    /// Adds or removes tags of an ECS resource.
     TagResource(Tagging),
-    /// Sets a setting of the account or of a principal, or takes it back.
+    /// Sets or removes an account setting, for the whole account or for one principal.
     PutAccountSetting(AccountSetting),
-    /// Makes or replaces a capacity provider.
+    /// Creates or replaces a capacity provider.
     PutCapacityProvider(Box<CapacityProvider>),
-    /// Takes a capacity provider out.
     DeleteCapacityProvider(String),
-    /// Protects tasks from scale-in, or no longer.
+    /// Turns scale-in protection of tasks on or off.
     ProtectTasks(TaskProtection),
-    /// Takes an access key out, and with it everything that was made with it and ends.
+    /// Deletes an access key, which also invalidates the temporary credentials that were issued with it.
     DeleteAccessKey(String),
-    /// Records when access keys were last used. From whoever saw it.
+    /// Records when access keys were last used. Proposed by the controller that observed the use.
     NoteKeyUse(Vec<(String, Timestamp)>),
-    /// Adds tasks that wait for a place.
+    /// Adds tasks to the queue, where they wait to be placed on an instance.
     QueueTasks(QueueTasks),
-    /// Gives tasks that waited their instances. From the queue planner.
+    /// Assigns instances to queued tasks. Proposed by the queue planner.
     PlaceTasks(PlaceTasks),
-    /// Any other command, in another region than the deployment's own. A kind of its own, so that a build which knows
-    /// nothing of regions stops instead of doing it here.
+    /// Applies another command in a region other than the installation's home region. It is a separate variant, so that
+    /// a version without region support stops instead of applying the command in the home region.
     InRegion(InRegion),
-    /// Makes a parameter, or gives it its next value.
+    /// Creates an SSM parameter, or adds its next version.
     PutParameter(Box<PutParameter>),
-    /// Takes parameters out, with their history.
+    /// Deletes SSM parameters and their history.
     DeleteParameters(Vec<String>),
     /// Changes the tags of a parameter.
     TagParameter(Box<TagParameter>),
-    /// Makes a secret, or changes it.
+    /// Creates or updates a secret.
     ChangeSecret(Box<ChangeSecret>),
-    /// Writes a line about a task into the history: what people did in it.
+    /// Adds an entry about a task to the history, such as a user's exec session.
     NoteTask(TaskNote),
-    /// Makes a security group, or replaces it.
+    /// Creates or replaces a security group.
     PutSecurityGroup(Box<SecurityGroup>),
-    /// Takes a security group out.
     DeleteSecurityGroup(String),
-    /// Makes a log group, or replaces it by its next generation.
+    /// Creates a log group, or replaces it with its next generation.
     PutLogGroup(Box<LogGroup>),
     /// Puts or deletes a resource policy of CloudWatch Logs.
     SetLogPolicy(Box<crate::logs::SetPolicy>),
-    /// Takes out the log group of this name, if it is still the one with this id.
+    /// Deletes the log group with this name, if it still has this id.
     DeleteLogGroup {
-        /// Its name.
         name: String,
-        /// Its id.
         id: u64,
     },
-    /// Moves labels of a parameter from version to version, or takes them away.
+    /// Moves labels between the versions of an SSM parameter, or removes them.
     LabelParameter(Box<LabelParameter>),
-    /// Moves a stage of a secret from version to version, or takes it away.
+    /// Moves a staging label between the versions of a secret, or removes it.
     MoveSecretStage(Box<MoveSecretStage>),
-    /// Says what every controller understands from now on ([`crate::level`]).
+    /// Raises the feature level, which every controller must support from this entry on ([`crate::level`]).
     RaiseLevel(u32),
-    /// Sets cluster time back to this time, after a wrong clock has moved it ahead.
+    /// Sets the state's clock back to this time, after a controller with a wrong clock has moved it ahead.
     ResetTime(Timestamp),
-    /// The agent of an instance ended in order: its tasks run on, and it gets no others until it is back.
+    /// Records that an instance's agent shut down cleanly. Its tasks continue to run, and it gets no new tasks until
+    /// the agent reconnects.
     EndAgent(InstanceId),
     /// Records the result of an agent's health checks.
     SetInstanceHealth(InstanceId, crate::ecs::instance_health::Checks),
-    /// Makes a role, or replaces it by its next generation.
+    /// Creates an IAM role, or replaces it with its next generation.
     PutRole(Box<Role>),
-    /// Takes a role out.
+    /// Deletes an IAM role.
     DeleteRole(String),
-    /// Makes an identity provider, or replaces it.
+    /// Creates or replaces an IAM identity provider.
     PutIdentityProvider(Box<IdentityProvider>),
-    /// Takes an identity provider out.
+    /// Deletes an IAM identity provider.
     DeleteIdentityProvider(String),
     /// Changes load balancers and target groups.
     Elb(elbv2::Command),
     /// Changes certificates.
     Acm(acm::Command),
-    /// Changes names of services.
+    /// Changes service discovery (Cloud Map) resources.
     Discovery(Box<servicediscovery::Command>),
-    /// All of them in one entry, or none.
+    /// Applies several commands atomically in one log entry: if one is rejected, none takes effect.
     Together(Vec<Self>),
-    /// Records how tasks stand with the load balancers of their services. From the traffic planner.
+    /// Records the load balancer target health of service tasks. Proposed by the traffic planner.
     NoteStandings(Vec<StandingNote>),
-    /// Changes what scales, or scales it.
+    /// Changes Application Auto Scaling targets and policies, or scales a service.
     Autoscaling(Box<application_autoscaling::Command>),
-    /// Changes what CodeDeploy knows.
+    /// Changes CodeDeploy applications, deployments or deployment configurations.
     CodeDeploy(Box<codedeploy::Command>),
-    /// Changes alarms.
+    /// Changes CloudWatch alarms, mute rules or dashboards.
     Cloudwatch(Box<cloudwatch::Command>),
-    /// Changes gateways, and what goes through them.
+    /// Changes gateways and their routes.
     Gateway(gateway::Command),
     /// Changes persistent volumes.
     Volume(Box<volume::Command>),
@@ -223,7 +219,7 @@ pub enum Command {
     Iam(Box<crate::iam::command::Command>),
     /// Sets or removes the resource policy of a secret.
     SetSecretPolicy(Box<SetSecretPolicy>),
-    /// Changes the access mode.
+    /// Changes the access control mode (strict mode or audit mode).
     Access(crate::access::Command),
     /// Changes hosts and join tokens, or rotates keys.
     Host(Box<crate::host::Command>),
@@ -251,23 +247,22 @@ pub enum Command {
     Sns(Box<crate::sns::Command>),
 }
 
-/// A command for a region.
+/// A command addressed to a region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct InRegion {
-    /// The region.
     pub region: Region,
-    /// What to do there.
+    /// The command to apply in that region.
     pub command: Box<Command>,
 }
 
-/// What a new deployment is born with.
+/// The initial identity and credentials of a new installation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
-    /// Hexadecimal; the same in every file that `berth init` wrote.
+    /// The installation's hexadecimal id, which is the same in every file that `berth init` wrote.
     pub cluster_id: String,
-    /// What stands in ARNs.
+    /// The partition, region and account in ARNs.
     pub scope: Scope,
-    /// The first keys.
+    /// The initial access keys.
     pub keys: Vec<AccessKey>,
 }
 
@@ -280,7 +275,7 @@ impl From<crate::autoscaling::Command> for Command {
 // === impl Command ===
 
 impl Command {
-    /// The same for a region, `None` being the deployment's own.
+    /// Addresses this command to `region`. `None` means the installation's home region.
     pub fn in_region(self, region: Option<&Region>) -> Self {
         match region {
             None => self,
@@ -288,7 +283,7 @@ impl Command {
         }
     }
 
-    /// Whether it is about the deployment rather than about something in a region.
+    /// Returns whether the command applies to the whole installation rather than to a region.
     pub(crate) fn is_of_deployment(&self) -> bool {
         matches!(
             self,
@@ -307,7 +302,7 @@ impl Command {
     }
 }
 
-/// What is over and was kept long enough.
+/// The finished resources to remove, because their retention period has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forget {
     /// STOPPED tasks.
@@ -316,11 +311,11 @@ pub struct Forget {
     pub services: Vec<ServiceKey>,
     /// INACTIVE instances.
     pub instances: Vec<InstanceId>,
-    /// Revisions in DELETE_IN_PROGRESS that nothing refers to.
+    /// Task definition revisions in DELETE_IN_PROGRESS that nothing refers to.
     pub task_definitions: Vec<TaskDefinitionKey>,
     /// INACTIVE clusters.
     pub clusters: Vec<ClusterName>,
-    /// Secrets whose recovery window is over.
+    /// Secrets whose recovery window has ended.
     #[serde(default)]
     pub secrets: Vec<String>,
 }

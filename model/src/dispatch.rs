@@ -34,7 +34,7 @@ impl Installation {
         applied
     }
 
-    /// Applies a command that names no region.
+    /// Applies a command that names no region, either to the installation or to its home region.
     fn apply_at_home(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
         let (shared, before) = (Shared::of(self, None), Before::of(self));
         let mut context = Context::new(self, revision, now, shared);
@@ -42,7 +42,8 @@ impl Installation {
         context.in_home(|home| home.finish(reply, before))
     }
 
-    /// Notes a log entry without a command (a membership change, a leader's first entry).
+    /// Advances the revision past a log entry without a command, such as a Raft membership change or a leader's first
+    /// entry.
     pub fn skip(&mut self, revision: Revision) {
         self.revision = revision;
     }
@@ -70,7 +71,7 @@ impl State {
 // === impl Context ===
 
 impl Context<'_> {
-    /// Emits the events of a command that was applied, and collects its changes.
+    /// Emits the EventBridge events of a successful command, and collects its changes.
     fn finish(&mut self, reply: Reply, before: Option<Before>) -> Applied {
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);
@@ -174,7 +175,7 @@ impl Context<'_> {
 }
 
 impl<S: Clone> Context<'_, S> {
-    /// What was changed before one of them is rejected is as it was.
+    /// Applies commands atomically. If one is rejected, the changes of the earlier ones are rolled back.
     fn together(&mut self, commands: &[Command], dispatch: fn(&mut Self, &Command) -> Reply) -> Reply {
         let before = self.state.clone();
         for command in commands {
@@ -188,7 +189,7 @@ impl<S: Clone> Context<'_, S> {
 }
 
 impl Context<'_, Installation> {
-    /// Applies a command of the installation, or passes it on to the home region.
+    /// Applies an installation-wide command, and passes any other command to the home region.
     #[expect(clippy::wildcard_enum_match_arm, reason = "a region's dispatch names every command")]
     fn dispatch(&mut self, command: &Command) -> Reply {
         match command {
@@ -206,7 +207,7 @@ impl Context<'_, Installation> {
             Command::Route53(command) => crate::route53::apply::apply(self, command),
             Command::Access(command) => crate::access::apply::apply(self, command),
             Command::RaiseLevel(level) => self.raise_level(*level),
-            // `time::advance` sets the time, as after every command.
+            // Nothing to do here: `time::advance`, which runs after every command, resets the time.
             Command::ResetTime(_) => APPLIED,
             Command::Acm(acm::Command::CreateCa(ca)) => acm::apply::create_ca(self, ca),
             Command::Together(commands) => self.together(commands, Self::dispatch),

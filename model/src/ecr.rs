@@ -34,30 +34,29 @@ pub const ROOT: &str = "ROOT";
 /// The registry of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The repositories, by name.
     pub repositories: OrdMap<String, Arc<Repository>>,
-    /// By prefix.
+    /// The pull-through cache rules, by repository prefix.
     pub cache_rules: OrdMap<String, CacheRule>,
-    /// The hosts that controllers put into `repositoryUri`, oldest first. Images of these hosts are pulled from here.
+    /// The registry host names that controllers put into `repositoryUri`, oldest first. Image names with one of these
+    /// hosts are pulled from the built-in registry.
     pub hosts: Vec<String>,
 }
 
-/// Repositories below a prefix are copies of those in another registry.
+/// A pull-through cache rule: the repositories under a prefix mirror those of an upstream registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheRule {
-    /// Without a slash at the end, or [`ROOT`].
+    /// The repository prefix without a trailing slash, or [`ROOT`].
     pub prefix: String,
-    /// As it was given: a host, or a URL.
+    /// The upstream registry as given in the request: a host name or a URL.
     pub url: String,
     /// AWS's name for the upstream registry, if it has one.
     pub upstream: Option<String>,
-    /// Replaces the prefix in the upstream name, unless it is [`ROOT`].
+    /// The prefix that replaces `prefix` in the upstream repository name. [`ROOT`] means no prefix.
     pub upstream_prefix: String,
-    /// The secret with the user name and the access token.
+    /// The ARN of the secret that holds the upstream user name and access token.
     pub credential_arn: Option<String>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it was last changed.
     pub updated_at: Timestamp,
 }
 
@@ -69,7 +68,7 @@ impl Tables {
         self.repositories.is_empty() && self.cache_rules.is_empty()
     }
 
-    /// The manifests and layers of all repositories, with their sizes. A blob may come more than once.
+    /// Returns the digests and sizes of all repositories' manifests and layers. A blob may appear more than once.
     pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64)> {
         self.repositories.values().flat_map(|repository| repository.blobs())
     }
@@ -87,7 +86,7 @@ impl Tables {
         Some((rule, upstream))
     }
 
-    /// What counts against [`limits::ENTRIES`].
+    /// Returns the number of entries that count against [`limits::ENTRIES`].
     fn entries(&self) -> usize {
         self.repositories.values().map(|repository| repository.entries()).sum()
     }
@@ -96,7 +95,7 @@ impl Tables {
 // === impl CacheRule ===
 
 impl CacheRule {
-    /// The scheme and the authority of the upstream registry.
+    /// Returns the upstream registry's origin: the scheme, host and port of its URL.
     pub fn origin(&self) -> String {
         let url = self.url.trim_end_matches('/');
         if url.contains("://") { url.to_owned() } else { format!("https://{url}") }

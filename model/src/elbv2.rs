@@ -1,9 +1,10 @@
-//! Load balancers and target groups, and what follows from them: which tasks get requests, and the table that proxies serve.
+//! Load balancers and target groups (Elastic Load Balancing v2), and the data derived from them: the tasks that receive
+//! requests, and the proxies' routing table.
 //!
-//! Tasks are targets without being written down. They follow from services and the tasks that run, so those of a lost host are gone in the entry
-//! that declares it lost. Only what a client registered by hand is stored.
+//! Tasks are not stored as targets. They are derived from the services and their running tasks, so the log entry that
+//! declares a host lost also removes its tasks from the targets. Only manually registered targets are stored.
 
-// The type of an address, which is in `core` because it does no IO.
+// `Ipv4Addr` is imported from `core`, not `std::net`, because the model does no I/O.
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,22 +35,23 @@ pub mod tls_policy;
 pub mod validate;
 pub mod view;
 
-/// The hosted zone id of every load balancer, which Route 53 aliases name beside its DNS name.
+/// The hosted zone id of every load balancer. A Route 53 alias specifies it together with the load balancer's DNS name.
 pub const HOSTED_ZONE: &str = "ZBERTH00000000";
 
-/// Everything of a region.
+/// The load balancing state of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The load balancers, keyed by name.
     #[serde(default)]
     pub(crate) balancers: OrdMap<String, Arc<LoadBalancer>>,
-    /// By name.
+    /// The target groups, keyed by name.
     #[serde(default)]
     pub(crate) groups: OrdMap<String, Arc<TargetGroup>>,
-    /// Which proxy has each of the addresses that load balancers have to themselves.
+    /// The proxy that currently holds each virtual IP of a load balancer.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
-    /// Checkers and verdicts, by the name of the target group. Every proxy checks a group that is not listed.
+    /// The health checkers and their verdicts, keyed by target group name. A group that is not listed is checked by
+    /// every proxy.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) health: OrdMap<String, Arc<GroupHealth>>,
 }
@@ -57,152 +59,150 @@ pub struct Tables {
 /// A load balancer with its listeners.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LoadBalancer {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// Stands in ARNs. Another one of the same name has another.
+    /// The id used in ARNs. A load balancer that is recreated with the same name gets a different id.
     pub id: u64,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What it was made with, as it is shown.
+    /// The settings that the load balancer was created with, as the API returns them.
     pub spec: Wire<pb::LoadBalancer>,
-    /// In the order in which they were made.
+    /// The listeners, in order of creation.
     pub listeners: Vec<Listener>,
-    /// Counts up with every change.
+    /// A counter that increases with every change to the load balancer.
     pub generation: Generation,
-    /// Attributes and tags.
+    /// The load balancer's attributes and tags.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
-    /// Its own address. Without one it listens at those of all hosts with a proxy.
+    /// The load balancer's virtual IP. With `None`, it listens on the addresses of all hosts that run a proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
-    /// Set for a Classic Load Balancer, whose listeners, attributes and target groups are derived from it.
+    /// The settings of a Classic Load Balancer, from which its listeners, attributes and target groups are derived.
+    /// `None` for other types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub classic: Option<Classic>,
 }
 
-/// A port of a load balancer.
+/// A listener: a port of a load balancer, with its rules and certificates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Listener {
-    /// Stands in ARNs.
+    /// The id used in the listener's ARN.
     pub id: u64,
-    /// The port.
     pub port: u16,
-    /// Its protocol and its default actions, as they are shown.
+    /// The listener's protocol and default actions, as the API returns them.
     pub spec: Wire<pb::Listener>,
-    /// What is done with some requests, by priority: the lowest is asked first. The default actions come last.
+    /// The routing rules, keyed by priority. The lowest number is evaluated first, and the default actions last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rules: BTreeMap<u32, Rule>,
-    /// ARNs of the certificates that it has beside its default one.
+    /// The ARNs of the listener's certificates, other than the default certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<String>,
-    /// Attributes and tags.
+    /// The listener's attributes and tags.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
 }
 
-/// What is done with the requests of a kind.
+/// A listener rule: the actions for requests that match its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
-    /// Stands in ARNs.
+    /// The id used in the rule's ARN.
     pub id: u64,
-    /// Conditions, transforms and actions, as they are shown.
+    /// The rule's conditions, transforms and actions, as the API returns them.
     pub spec: Wire<pb::Rule>,
-    /// Tags; a rule has no attributes.
+    /// The rule's tags. Rules have no attributes.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
 }
 
-/// Targets that are alike.
+/// A target group: interchangeable targets to which a load balancer forwards traffic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TargetGroup {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// Stands in ARNs.
+    /// The id used in the target group's ARN.
     pub id: u64,
-    /// What it was made with, as it is shown.
+    /// The settings that the target group was created with, as the API returns them.
     pub spec: Wire<pb::TargetGroup>,
-    /// Attributes and tags.
+    /// The target group's attributes and tags.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
-    /// What was registered by hand, in order; no two have the same id and port.
+    /// The manually registered targets, sorted. No two have the same id and port.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<Target>,
-    /// Counts up with every change.
+    /// A counter that increases with every change to the target group.
     #[serde(default)]
     pub generation: Generation,
 }
 
-/// Somebody who was registered by hand.
+/// A target that was registered manually, with RegisterTargets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Target {
-    /// An address, or the id of an instance.
+    /// An IP address or an instance id.
     pub id: String,
-    /// The port.
     pub port: u16,
-    /// The zone that was said of it.
+    /// The availability zone that was specified when the target was registered.
     #[serde(default)]
     pub zone: String,
 }
 
-/// What can be set of a thing, whatever it is.
+/// The attributes and tags of a load balancer, listener, rule or target group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Attributes that are not as they are by themselves.
+    /// The attributes whose values differ from their defaults.
     #[serde(default)]
     pub attributes: BTreeMap<String, String>,
-    /// What people mark it with.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
 }
 
-/// A change of the tables.
+/// A command that changes the load balancing state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes a load balancer, or replaces it by its next generation.
+    /// Creates a load balancer, or replaces it with its next generation.
     PutBalancer(Box<LoadBalancer>),
-    /// Takes a load balancer out, with its listeners.
+    /// Deletes the named load balancer and its listeners.
     DeleteBalancer(String),
-    /// Makes a target group.
+    /// Creates a target group.
     CreateGroup(Box<TargetGroup>),
-    /// Takes a target group out that no listener names.
+    /// Deletes the named target group. Rejected if a listener forwards to it.
     DeleteGroup(String),
-    /// Replaces a target group by its next generation.
+    /// Replaces a target group with its next generation.
     PutGroup(Box<TargetGroup>),
-    /// Says which proxies have these addresses from now on.
+    /// Assigns virtual IPs to proxies.
     HoldAddresses(Vec<(Ipv4Addr, Holder)>),
-    /// Records checkers and verdicts of target groups.
+    /// Records the health checkers of target groups, and their verdicts on targets.
     NoteHealth(Vec<HealthNote>),
 }
 
-/// How a task stands with the load balancers of its service, by the verdicts on its targets.
+/// The status of a task with its service's load balancers, derived from the health verdicts on its targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It gets requests.
+    /// The task passes the health checks and receives requests.
     Healthy,
-    /// It fails their health checks.
+    /// The task fails the load balancers' health checks.
     Unhealthy,
-    /// It was to stop, and nobody sends it anything any more.
+    /// The task is due to stop, and receives no more traffic.
     Released,
 }
 
-/// The target groups that actions forward to, and what each gets.
+/// Returns the ARN and weight of each target group that `actions` forward to.
 pub fn shares(actions: &[pb::Action]) -> impl Iterator<Item = (&str, u32)> {
     let configs = actions.iter().flat_map(|action| &action.forward_config);
     let tuples = configs.flat_map(|config| &config.target_groups);
     tuples.map(|tuple| (tuple.target_group_arn(), u32::try_from(tuple.weight.unwrap_or(1)).unwrap_or(0)))
 }
 
-/// Whether targets and listeners of this protocol speak HTTP. What others say is passed on as it is.
+/// Returns whether a listener or target protocol is HTTP or HTTPS. Traffic of other protocols is forwarded unchanged.
 pub fn is_http(protocol: &str) -> bool {
     ["HTTP", "HTTPS"].contains(&protocol)
 }
 
-/// Whether it is spoken over TLS.
+/// Returns whether a listener or target protocol uses TLS.
 pub fn is_secure(protocol: &str) -> bool {
     ["HTTPS", "TLS"].contains(&protocol)
 }
 
-/// The `from_end`th part of an ARN, counted from its end: `targetgroup/NAME/ID` has its name at 1.
+/// Returns the slash-separated part of an ARN at index `from_end`, counted from the end. In `targetgroup/NAME/ID`, the
+/// name is at index 1.
 fn part(arn: &str, from_end: usize) -> Option<&str> {
     arn.rsplit('/').nth(from_end)
 }
@@ -210,35 +210,36 @@ fn part(arn: &str, from_end: usize) -> Option<&str> {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing.
+    /// Returns whether there are no load balancers and no target groups.
     pub fn is_empty(&self) -> bool {
         self.balancers.is_empty() && self.groups.is_empty()
     }
 
-    /// Every load balancer, by name.
+    /// Returns all load balancers, ordered by name.
     pub fn balancers(&self) -> impl Iterator<Item = &LoadBalancer> {
         self.balancers.values().map(AsRef::as_ref)
     }
 
-    /// Every target group, by name.
+    /// Returns all target groups, ordered by name.
     pub fn groups(&self) -> impl Iterator<Item = &TargetGroup> {
         self.groups.values().map(AsRef::as_ref)
     }
 
-    /// The load balancer of an ARN.
+    /// Looks up a load balancer by its ARN.
     pub fn balancer(&self, arn: &str, scope: &Scope) -> Option<&LoadBalancer> {
         let found = self.balancers.get(part(arn, 1)?).map(AsRef::as_ref);
         found.filter(|balancer| balancer.arn(scope) == arn)
     }
 
-    /// The listener of an ARN, with its load balancer.
+    /// Looks up a listener by its ARN, and returns it with its load balancer.
     pub fn listener(&self, arn: &str, scope: &Scope) -> Option<(&LoadBalancer, &Listener)> {
         let balancer = self.balancers.get(part(arn, 2)?)?;
         let found = balancer.listeners.iter().find(|one| balancer.listener_arn(one, scope) == arn)?;
         Some((balancer, found))
     }
 
-    /// The listener that has the rule of an ARN, and the priority of that; none for its default.
+    /// Looks up a rule by its ARN, and returns its load balancer, listener and priority. The priority is `None` for the
+    /// default rule.
     pub fn rule(&self, arn: &str, scope: &Scope) -> Option<(&LoadBalancer, &Listener, Option<u32>)> {
         let balancer = self.balancers.get(part(arn, 3)?)?;
         let is_it = |listener: &Listener, id| balancer.rule_arn(listener, id, scope) == arn;
@@ -250,13 +251,14 @@ impl Tables {
         })
     }
 
-    /// The target group of an ARN.
+    /// Looks up a target group by its ARN.
     pub fn group(&self, arn: &str, scope: &Scope) -> Option<&TargetGroup> {
         let found = self.groups.get(part(arn, 1)?).map(AsRef::as_ref);
         found.filter(|group| group.arn(scope) == arn)
     }
 
-    /// The load balancers of which a listener or a rule forwards to this target group.
+    /// Returns the load balancers that have a listener or a rule that forwards to the target group with the ARN
+    /// `group`.
     pub fn users<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a LoadBalancer> {
         self.balancers().filter(move |balancer| balancer.groups().any(|named| named == group))
     }
@@ -265,7 +267,7 @@ impl Tables {
 // === impl LoadBalancer ===
 
 impl LoadBalancer {
-    /// Whether both listen on some address, so that they cannot have the same port.
+    /// Returns whether two load balancers listen on a common address, in which case they cannot use the same port.
     pub(crate) fn shares_addresses(&self, other: &Self) -> bool {
         let (ours, theirs) = (&self.spec.host_addresses, &other.spec.host_addresses);
         let overlaps = ours.is_empty() || theirs.is_empty() || ours.iter().any(|one| theirs.contains(one));
@@ -276,12 +278,12 @@ impl LoadBalancer {
         self.listeners.iter().any(|listener| listener.port == port)
     }
 
-    /// Whether it passes on connections, and not requests.
+    /// Returns whether this is a Network Load Balancer, which forwards connections rather than HTTP requests.
     pub fn is_network(&self) -> bool {
         self.spec.r#type() == "network"
     }
 
-    /// What ARNs have for its type.
+    /// Returns the load balancer's type as it is spelled in ARNs.
     fn family(&self) -> &'static str {
         match self.spec.r#type() {
             "network" => "net",
@@ -290,58 +292,57 @@ impl LoadBalancer {
         }
     }
 
-    /// Which attributes it has.
+    /// Returns the [`Kind`] that determines which attributes the load balancer supports.
     pub fn kind(&self) -> Kind {
         if self.is_network() { Kind::NetworkBalancer } else { Kind::Balancer }
     }
 
-    /// Its attributes.
+    /// Returns the load balancer's attributes, including defaults.
     pub fn attributes(&self) -> Attributes<'_> {
         Attributes::of(self.kind(), &self.settings.attributes)
     }
 
-    /// Those of one of its listeners.
+    /// Returns the attributes of one of the load balancer's listeners, including defaults.
     pub fn listener_attributes<'a>(&self, listener: &'a Listener) -> Attributes<'a> {
         Attributes::of(listener.kind(), &listener.settings.attributes)
     }
 
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.elb(format_args!("loadbalancer/{}/{}/{:016x}", self.family(), self.name, self.id))
     }
 
-    /// Its name in this domain.
+    /// Returns the load balancer's DNS name under `domain`.
     pub fn dns_name(&self, region: &str, domain: &str) -> String {
         let internal = if self.spec.scheme() == "internal" { "internal-" } else { "" };
         let place = if self.is_network() { format!("elb.{region}") } else { format!("{region}.elb") };
         format!("{internal}{}-{}.{place}.{domain}", self.name, self.id)
     }
 
-    /// The ARN of one of its listeners.
+    /// Returns the ARN of one of the load balancer's listeners.
     pub fn listener_arn(&self, listener: &Listener, scope: &Scope) -> String {
         let (family, name, own) = (self.family(), &self.name, self.id);
         scope.elb(format_args!("listener/{family}/{name}/{own:016x}/{:016x}", listener.id))
     }
 
-    /// The ARN of a rule of a listener. The default rule has the id of its listener.
+    /// Returns the ARN of a listener's rule. The default rule has the id of its listener.
     pub fn rule_arn(&self, listener: &Listener, id: u64, scope: &Scope) -> String {
         let (family, name, own, listener) = (self.family(), &self.name, self.id, listener.id);
         scope.elb(format_args!("listener-rule/{family}/{name}/{own:016x}/{listener:016x}/{id:016x}"))
     }
 
-    /// The target groups that it forwards to, some of them more than once.
+    /// Returns the ARNs of the target groups that the load balancer forwards to. May contain duplicates.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.listeners.iter().flat_map(Listener::actions).flat_map(shares).map(|(group, _)| group)
     }
 
-    /// The URLs of the keys that tokens of its clients are signed with, some of them more than once.
+    /// Returns the JWKS URLs that the load balancer uses to verify clients' JWTs. May contain duplicates.
     pub fn key_sets(&self) -> impl Iterator<Item = &str> {
         let actions = self.listeners.iter().flat_map(Listener::actions).flatten();
         let checks = actions.filter_map(|action| action.jwt_validation_config.as_ref());
         checks.map(pb::JwtValidationConfig::jwks_endpoint)
     }
 
-    /// Whether it has fields that controllers below feature level 16 would drop.
+    /// Returns whether the load balancer has fields that controllers below feature level 16 would drop.
     fn has_fields_of_level_16(&self) -> bool {
         self.classic.is_some()
             || self.spec.enforce_security_group_inbound_rules_on_private_link_traffic.is_some()
@@ -349,7 +350,8 @@ impl LoadBalancer {
             || self.listeners.iter().any(|listener| !listener.spec.alpn_policy.is_empty())
     }
 
-    /// Whether it has something that the first release with load balancers did not know.
+    /// Returns whether the load balancer needs feature level 4, because it uses a feature that the first release with
+    /// load balancers lacked.
     pub fn is_new(&self) -> bool {
         !self.settings.is_empty()
             || !self.spec.security_groups.is_empty()
@@ -362,19 +364,19 @@ impl LoadBalancer {
 // === impl Listener ===
 
 impl Listener {
-    /// The actions of its rules, and then those that it has by default.
+    /// Returns the actions of each of the listener's rules, followed by its default actions.
     pub fn actions(&self) -> impl Iterator<Item = &[pb::Action]> {
         let default = std::iter::once(self.spec.default_actions.as_slice());
         self.rules.values().map(|rule| rule.spec.actions.as_slice()).chain(default)
     }
 
-    /// ARNs of its certificates, the default one first.
+    /// Returns the ARNs of the listener's certificates, the default certificate first.
     pub fn certificates(&self) -> impl Iterator<Item = &str> {
         let default = self.spec.certificates.iter().map(pb::Certificate::certificate_arn);
         default.chain(self.certificates.iter().map(String::as_str))
     }
 
-    /// Which attributes it has.
+    /// Returns the [`Kind`] that determines which attributes the listener supports.
     pub fn kind(&self) -> Kind {
         match self.spec.protocol() {
             "HTTP" | "HTTPS" => Kind::Listener,
@@ -398,12 +400,11 @@ impl Listener {
 // === impl TargetGroup ===
 
 impl TargetGroup {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.elb(format_args!("targetgroup/{}/{:016x}", self.name, self.id))
     }
 
-    /// Which attributes it has.
+    /// Returns the [`Kind`] that determines which attributes the target group supports.
     pub fn kind(&self) -> Kind {
         match self.spec.protocol() {
             "HTTP" | "HTTPS" => Kind::Group,
@@ -412,17 +413,18 @@ impl TargetGroup {
         }
     }
 
-    /// Its attributes.
+    /// Returns the target group's attributes, including defaults.
     pub fn attributes(&self) -> Attributes<'_> {
         Attributes::of(self.kind(), &self.settings.attributes)
     }
 
-    /// Whether its targets are spoken to over TLS, or are checked so.
+    /// Returns whether the target group uses TLS for traffic or for health checks.
     pub fn is_secure(&self) -> bool {
         is_secure(self.spec.protocol()) || is_secure(self.spec.health_check_protocol())
     }
 
-    /// Whether it has something that the first release with target groups did not know.
+    /// Returns whether the target group needs feature level 4, because it uses a feature that the first release with
+    /// target groups lacked.
     pub fn is_new(&self) -> bool {
         !self.settings.is_empty() || !self.targets.is_empty() || self.spec.protocol_version() != "HTTP1"
     }
@@ -431,12 +433,12 @@ impl TargetGroup {
 // === impl Settings ===
 
 impl Settings {
-    /// Whether nothing was set.
+    /// Returns whether no attributes and no tags are set.
     pub fn is_empty(&self) -> bool {
         self.attributes.is_empty() && self.tags.is_empty()
     }
 
-    /// Tags, and every attribute as it is by itself.
+    /// Returns settings with the given tags and all attributes at their defaults.
     pub fn tagged(tags: BTreeMap<String, String>) -> Self {
         Self { tags, attributes: BTreeMap::new() }
     }
@@ -445,7 +447,7 @@ impl Settings {
 // === impl Command ===
 
 impl Command {
-    /// See [`crate::level`].
+    /// Returns the feature level that the command requires. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::NoteHealth(_) => health::LEVEL,
@@ -467,17 +469,16 @@ impl Command {
     }
 }
 
-/// The refusal to delete a target group that a listener names.
+/// Returns the error for deleting a target group that a listener or a rule still uses.
 pub(crate) fn in_use(arn: &str) -> ApiError {
     let text = format!("Target group '{arn}' is currently in use by a listener or a rule");
     ApiError::new(Exception::ResourceInUse, text)
 }
 
-/// How a task stands with the load balancers of its service.
+/// An update of a task's status with its service's load balancers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandingNote {
-    /// The task.
     pub task: TaskId,
-    /// How it stands.
+    /// The task's new load balancer status.
     pub standing: Standing,
 }

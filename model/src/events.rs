@@ -1,11 +1,12 @@
-//! EventBridge: buses, rules and targets, and the outbox that delivers for all services.
+//! EventBridge: buses, rules and targets, and the outbox that delivers events for all services.
 //!
 //! ```text
 //! apply ► inbox ► router (leader): render, match ► Route ► outbox ► dispatcher (leader) ► Settle
 //! ```
 //!
-//! An event enters the inbox in the log entry that causes it, and moves to the outbox in one entry too, so a change of leader
-//! neither loses nor repeats it. Patterns and templates are evaluated only by the leader's job, never in `apply`.
+//! An event enters the inbox in the log entry that causes it, and moves to the outbox in a single entry too, so a
+//! change of leader neither loses nor repeats it. Patterns and templates are evaluated only by the leader's job, never
+//! in `apply`.
 
 use std::sync::Arc;
 
@@ -37,35 +38,35 @@ use inbox::{Fact, Inbox, Kind};
 use outbox::Outbox;
 pub use rule::{Bus, Rule, RuleKey, RuleSpec, RuleTarget};
 
-/// The feature level of these commands.
+/// The feature level that EventBridge commands require.
 pub const LEVEL: u32 = 16;
 
-/// The bus that always exists, and that receives Berth's own events.
+/// The event bus that always exists, and that receives Berth's own events.
 pub const DEFAULT_BUS: &str = "default";
 
-/// EventBridge in one region.
+/// The EventBridge state of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name. The default bus is stored only while it has settings or tags.
+    /// The event buses, keyed by name. The default bus is stored only while it has settings or tags.
     pub buses: OrdMap<String, Arc<Bus>>,
-    /// By bus and name.
+    /// The rules, keyed by bus and rule name.
     pub rules: OrdMap<RuleKey, Arc<Rule>>,
-    /// By name.
+    /// The connections, keyed by name.
     pub connections: OrdMap<String, Arc<Connection>>,
-    /// By name.
+    /// The API destinations, keyed by name.
     pub destinations: OrdMap<String, Arc<ApiDestination>>,
-    /// Events that wait to be matched.
+    /// The events that are waiting to be matched against rules.
     pub inbox: Inbox,
-    /// Deliveries that wait for an attempt.
+    /// The deliveries that are waiting to be attempted.
     pub outbox: Outbox,
-    /// The bits of the kinds of Berth's events that some rule could match.
+    /// A bit set of the kinds of Berth's own events that at least one rule could match.
     pub(crate) subscribed: u32,
 }
 
 // === impl Tables ===
 
 impl Tables {
-    /// Whether nothing is stored.
+    /// Returns whether the region has no EventBridge state.
     pub fn is_empty(&self) -> bool {
         self.buses.is_empty()
             && self.rules.is_empty()
@@ -75,23 +76,24 @@ impl Tables {
             && self.outbox.is_empty()
     }
 
-    /// Whether a bus exists.
+    /// Returns whether the named event bus exists.
     pub fn has_bus(&self, name: &str) -> bool {
         name == DEFAULT_BUS || self.buses.contains_key(name)
     }
 
-    /// The rules of a bus, by name.
+    /// Returns the rules of an event bus, ordered by name.
     pub fn rules_of<'a>(&'a self, bus: &'a str) -> impl Iterator<Item = &'a Arc<Rule>> {
         let rest = self.rules.range(RuleKey::new(bus, "")..);
         rest.take_while(move |(key, _)| key.bus == bus).map(|(_, rule)| rule)
     }
 
-    /// Whether some rule could match events of this kind.
+    /// Returns whether any rule could match events of this kind.
     pub(crate) fn wants(&self, kind: Kind) -> bool {
         self.subscribed & kind.bit() != 0
     }
 
-    /// Records one of Berth's events in the log entry `revision`. `fact` is not called unless a rule could match.
+    /// Adds one of Berth's own events to the inbox, as caused by the log entry `revision`. `fact` is called only if a
+    /// rule could match.
     pub(crate) fn emit(
         &mut self,
         kind: Kind,

@@ -1,4 +1,5 @@
-//! What has to hold for any text that anybody writes in a small language of ours. Asked by the targets of `fuzz/`, and by tests.
+//! Properties that the model's parsers must satisfy for arbitrary input. Called by the fuzz targets in `fuzz/`, and by
+//! tests.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub mod queries;
 pub use policy::policy;
 pub use queries::queries;
 
-/// Any text, as each of them: it is read or refused, and what was read can be used. Gives how many could read it.
+/// Feeds arbitrary text to each of the model's parsers, and checks that whatever parses can be used without a panic.
+/// Returns how many parsers accepted the text.
 pub fn text(text: &str) -> usize {
     let now = Timestamp::from_unix_ms(1_700_000_000_000);
     let schedule = Schedule::parse(text, "Europe/Berlin");
@@ -41,7 +43,7 @@ pub fn text(text: &str) -> usize {
     }
     let search = Search::parse(text);
     let placement = Placement::parse(text).inspect(|placement| assert_eq!(*placement, placement.clone()));
-    // Nearly every text is a filter pattern, so it does not count as read.
+    // Nearly every text is a valid log filter pattern, so this parser is left out of the returned count.
     if let Ok(pattern) = Pattern::parse(text) {
         assert_eq!(pattern.extract(text).is_some(), pattern.matches(text));
         let selector = text.rfind('$').and_then(|at| pattern.selector(text[at..].split(' ').next()?));
@@ -71,8 +73,9 @@ pub fn text(text: &str) -> usize {
     read.into_iter().filter(|is| *is).count()
 }
 
-/// Any text as an event pattern, an input template and a JSON path. A second line is the event, and otherwise the text is.
-/// The index agrees with the pattern. Returns whether it is a pattern.
+/// Feeds arbitrary text to the parsers of event patterns, input templates and JSON paths, and checks that the pattern
+/// index agrees with direct matching. The part after the first newline is the event, or else the whole text is. Returns
+/// whether the text is a valid pattern.
 pub fn event_pattern(text: &str) -> bool {
     use crate::events::input::{Input, Predefined};
     use crate::events::pattern::{Fields, Index, Pattern};
@@ -90,14 +93,16 @@ pub fn event_pattern(text: &str) -> bool {
     true
 }
 
-/// Any bytes as user data: the settings in it are read or rejected, and have no part that only running it would produce.
+/// Parses arbitrary bytes as EC2 user data, and checks that the extracted cluster name has no part that only running
+/// the script could produce.
 pub fn user_data(bytes: &[u8]) {
     if let Ok(settings) = crate::ec2::user_data::settings(bytes) {
         assert!(settings.cluster.is_none_or(|cluster| !cluster.contains('\0')), "{bytes:?}");
     }
 }
 
-/// Any bytes as an entry of the log: it is refused, or reads again as it was read.
+/// Decodes arbitrary bytes as a Raft log entry, and checks that an entry that decodes survives another encode and
+/// decode unchanged.
 pub fn entry(bytes: &[u8]) {
     if let Ok(entry) = Envelope::decode(bytes) {
         let written = entry.encode();
@@ -167,10 +172,10 @@ mod tests {
         }
     }
 
-    /// Runs on the 2 MiB stack of a test thread, which is also what the controller's threads have.
+    /// Runs on the 2 MiB stack of a test thread, which is the same size as the stacks of the controller's threads.
     #[test]
     fn no_depth_or_length_overflows_the_stack() {
-        // prefix, repeated before, middle, repeated after, suffix
+        // Each row is (prefix, part repeated before the middle, middle, part repeated after it, suffix).
         let shapes = [
             ("", "m1+", "m1", "", ""),
             ("", "1^", "1", "", ""),

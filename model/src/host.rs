@@ -1,6 +1,6 @@
-//! Hosts with their own credentials, the tokens they join with, and the generation of the cluster's keys.
+//! Hosts that have their own credentials, their join tokens, and the generation of the installation's keys.
 //!
-//! These tables belong to the deployment, not to a region. They hold no secret: only hashes of tokens and public keys.
+//! These tables belong to the installation, not to a region. They hold no secrets, only token hashes and public keys.
 
 use std::sync::Arc;
 
@@ -16,72 +16,69 @@ pub mod limits;
 pub mod validate;
 pub mod view;
 
-/// The beginning of every host id.
+/// The prefix of every host id.
 pub const ID_PREFIX: &str = "host-";
 
-/// See the module.
+/// The stored hosts, join tokens and key rotation state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
     pub(crate) hosts: OrdMap<String, Arc<Host>>,
     pub(crate) tokens: OrdMap<String, JoinToken>,
-    /// The only host that may act for an instance. It stays after a revocation, so that the shared key cannot take over.
+    /// The id of the only host that may act for each instance. An entry remains after the host is revoked, so that the
+    /// shared agent key cannot take over the instance.
     pub(crate) owners: OrdMap<InstanceId, String>,
     /// Whether the shared agent and proxy keys are rejected.
     pub shared_keys_disabled: bool,
     /// The generation of the identity file's keys that controllers sign and encrypt with.
     pub key_generation: u32,
-    /// When that generation was activated.
+    /// When `key_generation` was activated.
     pub rotated_at: Option<Timestamp>,
 }
 
-/// Lets a limited number of hosts join one cluster for a limited time.
+/// A token that lets a limited number of hosts join one cluster for a limited time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The public part of the token.
     pub id: String,
     /// SHA-256 of the whole token, in hexadecimal.
     pub hash: String,
-    /// `None` for the deployment's own region.
+    /// The cluster's region. `None` means the installation's home region.
     pub region: Option<Region>,
     /// The cluster that hosts join.
     pub cluster: ClusterName,
-    /// Whether hosts get a proxy key.
+    /// Whether hosts that join with this token may register a proxy key.
     pub allows_proxy: bool,
     /// The number of hosts that have joined.
     pub uses: u32,
     /// The number of hosts that may join.
     pub max_uses: u32,
-    /// Free text.
     pub description: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// From when on it is rejected.
+    /// The token is rejected from this time on.
     pub expires_at: Timestamp,
 }
 
-/// A host that has joined.
+/// A host that has joined the installation with a join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Derived from its first agent key, so that a repeated join finds it.
+    /// Derived from the host's first agent key, so that a retried join finds the same host.
     pub id: String,
-    /// The host name that its agent and proxy appear under.
+    /// The name under which the host's agent and proxy appear.
     pub name: String,
-    /// `None` for the deployment's own region.
+    /// The cluster's region. `None` means the installation's home region.
     pub region: Option<Region>,
-    /// The only cluster in which it may register.
+    /// The only cluster in which the host may register.
     pub cluster: ClusterName,
-    /// The token that it joined with.
+    /// The id of the token that the host joined with.
     pub token_id: String,
-    /// The key of its agent.
     pub agent: PublicKey,
-    /// The key of its proxy.
+    /// `None` if the host has no proxy key.
     pub proxy: Option<PublicKey>,
-    /// Its container instance, from the agent's first session on.
+    /// The host's container instance. `None` until the agent's first session.
     pub instance: Option<InstanceId>,
-    /// When it joined.
     pub joined_at: Timestamp,
-    /// When it was revoked.
+    /// `None` unless the host was revoked.
     pub revoked_at: Option<Timestamp>,
 }
 
@@ -90,73 +87,68 @@ pub struct Host {
 pub struct PublicKey {
     /// The key in use.
     pub current: Vec<u8>,
-    /// Accepted for [`limits::PREVIOUS_KEY_GRACE`] after a renewal.
+    /// The key that `current` replaced. It is accepted for [`limits::PREVIOUS_KEY_GRACE`] after the renewal.
     pub previous: Option<Vec<u8>>,
     /// When `current` was recorded.
     pub renewed_at: Timestamp,
 }
 
-/// A process of a host.
+/// A process on a host that has its own key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Component {
-    /// The agent.
     Agent,
-    /// The proxy.
     Proxy,
 }
 
-/// A change of these tables.
+/// A change to hosts, join tokens or key rotation state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Adds a token, and removes those that expired long ago.
+    /// Adds a join token, and removes tokens that expired more than [`limits::TOKEN_RETENTION`] ago.
     CreateToken(JoinToken),
-    /// Removes a token.
+    /// Removes the join token with this id.
     DeleteToken(String),
     /// Adds a host and counts one use of its token. Changes nothing if the host exists.
     Join(Host),
     /// Makes a host the owner of an instance.
     Bind {
-        /// The host.
+        /// The host's id.
         host: String,
-        /// The instance.
         instance: InstanceId,
     },
-    /// Replaces a key, if it is still `replaces`.
+    /// Replaces a host's agent or proxy key, provided that the current key is still `replaces`.
     Renew {
-        /// The host.
+        /// The host's id.
         host: String,
-        /// Whose key it is.
         component: Component,
         /// The key that signed the request.
         replaces: Vec<u8>,
         /// The new key.
         key: Vec<u8>,
     },
-    /// Revokes a host, and removes those that were revoked long ago.
+    /// Revokes the host with this id, and removes revoked hosts whose retention period has ended.
     Revoke(String),
-    /// Disables the shared keys, or enables them again.
+    /// Disables the shared agent and proxy keys (`true`), or enables them again (`false`).
     DisableSharedKeys(bool),
-    /// Switches to a later generation of keys.
+    /// Switches to a later generation of the installation's keys.
     Activate {
-        /// The generation.
         generation: u32,
-        /// Its new access keys.
+        /// The access keys of the new generation.
         keys: Vec<AccessKey>,
     },
-    /// Replaces encrypted values of one region. Values that have changed meanwhile are skipped.
+    /// Replaces ciphertexts in one region with re-encrypted ones. Values that have changed in the meantime are skipped.
     Reseal(Vec<Resealed>),
 }
 
-/// A record with encrypted values.
+/// Identifies a record that holds encrypted values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SealedIn {
-    /// By id.
+    /// An access key, by id.
     AccessKey(String),
-    /// By name.
+    /// A Secrets Manager secret, by name.
     Secret(String),
-    /// By name.
+    /// A Systems Manager parameter, by name.
     Parameter(String),
-    /// By id.
+    /// An ACM certificate, by id.
     Certificate(String),
     /// The key of the private CA.
     PrivateCa,
@@ -164,7 +156,7 @@ pub enum SealedIn {
     Object(String, String),
     /// The data key of a multipart upload, by bucket and id.
     Upload(String, String),
-    /// A connection of EventBridge, by name.
+    /// An EventBridge connection, by name.
     Connection(String),
     /// An SNS subscription, by ARN.
     Subscription(String),
@@ -172,10 +164,10 @@ pub enum SealedIn {
     Stack(String),
 }
 
-/// The same value under another sealing key.
+/// A stored value, re-encrypted with another sealing key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resealed {
-    /// Where the value is.
+    /// The record that holds the value.
     pub record: SealedIn,
     /// The first bytes of the old ciphertext. They contain its random nonce, and so identify it.
     pub old_prefix: Vec<u8>,
@@ -183,7 +175,7 @@ pub struct Resealed {
     pub sealed: Vec<u8>,
 }
 
-/// The host and component of a key id such as `host-0123/agent`. `None` for any other key.
+/// Parses a key id such as `host-0123/agent` into its host id and component. Returns `None` for any other key id.
 pub fn parse_key_id(key_id: &str) -> Option<(&str, Component)> {
     match key_id.split_once('/').filter(|(host, _)| host.starts_with(ID_PREFIX))? {
         (host, "agent") => Some((host, Component::Agent)),
@@ -199,27 +191,25 @@ impl Tables {
         *self == Self::default()
     }
 
-    /// A host by its id.
     pub fn host(&self, id: &str) -> Option<&Arc<Host>> {
         self.hosts.get(id)
     }
 
-    /// All hosts, including revoked ones.
+    /// Returns all hosts, including revoked ones.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Host>> {
         self.hosts.values()
     }
 
-    /// A token by its id.
     pub fn token(&self, id: &str) -> Option<&JoinToken> {
         self.tokens.get(id)
     }
 
-    /// All tokens.
+    /// Returns all join tokens, including expired ones that are still retained.
     pub fn tokens(&self) -> impl Iterator<Item = &JoinToken> {
         self.tokens.values()
     }
 
-    /// The host that owns an instance. `None` for an instance that uses the shared key.
+    /// Returns the host that owns an instance, or `None` for an instance that uses the shared agent key.
     pub fn owner(&self, instance: InstanceId) -> Option<&Arc<Host>> {
         self.hosts.get(self.owners.get(&instance)?)
     }
@@ -233,7 +223,7 @@ impl Tables {
 // === impl Host ===
 
 impl Host {
-    /// The key of a component, if it has one.
+    /// Returns the key of the host's agent or proxy, if it has one.
     pub fn key(&self, component: Component) -> Option<&PublicKey> {
         match component {
             Component::Agent => Some(&self.agent),
@@ -245,7 +235,8 @@ impl Host {
 // === impl PublicKey ===
 
 impl PublicKey {
-    /// The keys that may sign at `now`.
+    /// Returns the keys whose signatures are accepted at `now`: the current key, and the previous key during its grace
+    /// period.
     pub fn accepted(&self, now: Timestamp) -> impl Iterator<Item = &Vec<u8>> {
         let previous =
             self.previous.as_ref().filter(|_| now.since(self.renewed_at) < limits::PREVIOUS_KEY_GRACE);
@@ -256,7 +247,7 @@ impl PublicKey {
 // === impl Command ===
 
 impl Command {
-    /// Whether it is rejected in another region than the deployment's own.
+    /// Whether the command applies to the whole installation, and so is rejected outside the home region.
     pub(crate) fn is_of_deployment(&self) -> bool {
         !matches!(self, Self::Reseal(_))
     }

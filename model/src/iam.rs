@@ -23,7 +23,7 @@ pub mod trust;
 pub mod validate;
 mod view;
 
-/// The entities other than roles, each by name.
+/// The IAM users, groups, managed policies and instance profiles, each by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
@@ -33,50 +33,45 @@ pub struct Tables {
     pub(crate) instance_profiles: OrdMap<String, Arc<InstanceProfile>>,
 }
 
-/// A role.
+/// An IAM role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Unique in the deployment, in whatever case.
+    /// Unique in the installation, ignoring case.
     pub name: String,
     /// Begins and ends with a slash.
     pub path: String,
-    /// `AROA` and more. Another role of the same name has another.
+    /// The unique id, which starts with `AROA`. A role that is recreated with the same name gets a different id.
     pub id: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// For people.
     pub description: String,
-    /// Who may assume it, as it was given.
+    /// The trust policy, which determines who may assume the role.
     pub trust: Document,
-    /// How long a session of it may last.
+    /// The maximum duration of a role session, in seconds.
     pub max_session_s: u32,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
-    /// ARNs of the policies that are attached.
+    /// The ARNs of the attached managed policies.
     pub attached: BTreeSet<String>,
-    /// Its own policies by name, as they were given.
+    /// The inline policies, by name.
     pub inline: BTreeMap<String, Document>,
-    /// The ARN of its permissions boundary.
+    /// The ARN of the role's permissions boundary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boundary: Option<String>,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// Somebody who vouches for people by signed tokens (OpenID Connect).
+/// An OpenID Connect identity provider, whose signed tokens authenticate web identities.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityProvider {
-    /// Its URL without `https://`.
+    /// The provider's URL without `https://`.
     pub place: String,
-    /// For whom its tokens have to be.
+    /// The accepted token audiences (client IDs).
     pub audiences: BTreeSet<String>,
-    /// As they were given.
+    /// The certificate thumbprints, stored as the request gave them.
     pub thumbprints: Vec<String>,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
-    /// The number of updates since its creation.
+    /// The number of updates since the provider was created.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: Generation,
 }
@@ -93,7 +88,7 @@ impl Tables {
 // === impl Role ===
 
 impl Role {
-    /// Whether it has a managed policy, an inline policy or a permissions boundary.
+    /// Whether the role has a managed policy, an inline policy or a permissions boundary.
     pub fn has_policies(&self) -> bool {
         !self.attached.is_empty() || !self.inline.is_empty() || self.boundary.is_some()
     }

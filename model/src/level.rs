@@ -1,8 +1,9 @@
-//! Levels: what every controller of a cluster understands.
+//! Feature levels, which keep commands out of the log until every controller supports them.
 //!
-//! A controller that meets a command which it does not know has to stop, and one that applies a command in another way than
-//! the others has another state than they. So what the first release did not know has a level. The leader asks the
-//! controllers for theirs and writes the lowest into the log; nothing newer is proposed before.
+//! A controller that reads an unknown command has to stop, and a controller that applies a command differently from the
+//! others diverges from them. So every feature that the first release lacked has a level. The leader queries each
+//! controller's level and writes the lowest to the log. A command is not proposed until the logged level has reached
+//! the command's level.
 
 use std::sync::Arc;
 
@@ -16,19 +17,20 @@ use crate::ecs::placement::Decision;
 use crate::ecs::service::event::ACTION_LEVEL;
 use crate::state::Installation;
 
-/// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
+/// The highest feature level that this build supports. It rises with every release that adds commands or changes their
+/// effects.
 pub const KNOWN: u32 = 18;
 
 // === impl Installation ===
 
 impl Installation {
-    /// The feature level: what every controller understands.
+    /// Returns the installation's feature level, which every controller supports.
     pub fn level(&self) -> u32 {
         self.level
     }
 }
 
-/// Whether a task goes to an instance of another cluster.
+/// Whether a task is placed on an instance of another cluster.
 fn is_lent(decision: Option<&Arc<Decision>>) -> bool {
     decision.is_some_and(|decision| decision.lender.is_some())
 }
@@ -50,7 +52,7 @@ fn is_paired(spec: &pb::Service) -> bool {
     spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_some())
 }
 
-/// Whether a service that others reach by name moves their requests to new revisions.
+/// Whether a service uses Service Connect with a deployment strategy that shifts traffic to the new revision.
 fn shifts_names(spec: &pb::Service) -> bool {
     let strategy = spec.deployment_configuration.as_ref().map(|it| it.strategy());
     let moves = !matches!(
@@ -60,7 +62,8 @@ fn shifts_names(spec: &pb::Service) -> bool {
     moves && spec.service_connect_configuration.as_ref().is_some_and(|connect| connect.enabled())
 }
 
-/// Whether others reach its ports over TLS alone. Who does not know it would have them come in the clear.
+/// Whether any Service Connect port of a service requires TLS. An older controller would ignore the setting and allow
+/// plaintext connections.
 fn is_encrypted(spec: &pb::Service) -> bool {
     let connect = spec.service_connect_configuration.as_ref().filter(|connect| connect.enabled());
     connect.is_some_and(|connect| connect.services.iter().any(|port| port.tls.is_some()))
@@ -69,7 +72,7 @@ fn is_encrypted(spec: &pb::Service) -> bool {
 // === impl Command ===
 
 impl Command {
-    /// The same without what it would need a newer level for, where it can do without.
+    /// Downgrades the command for feature `level` by removing or replacing optional parts that need a higher level.
     pub fn at_level(mut self, level: u32) -> Self {
         if let Self::RegisterInstance(offer) = &mut self
             && level < 3
@@ -93,8 +96,8 @@ impl Command {
         self
     }
 
-    /// Whether it depends on capacity providers that users created, or on tasks that wait for capacity. An older controller
-    /// would take such a strategy for Fargate's, and would reject the tasks.
+    /// Whether the command depends on user-created capacity providers, or on tasks that wait for capacity. An older
+    /// controller would mistake a custom provider strategy for a Fargate strategy, and would reject the tasks.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other command has a strategy or a new task")]
     fn uses_providers(&self) -> bool {
         match self {
@@ -114,7 +117,7 @@ impl Command {
         }
     }
 
-    /// From which level on it may be in the log.
+    /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
             Self::EndAgent(_) => 1,
@@ -172,7 +175,7 @@ impl Command {
             }
             Self::CreateService(service) if is_encrypted(&service.spec) => 11,
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_encrypted(spec)) => 11,
-            // Who does not know it would give the new revision requests from the start.
+            // An older controller would route requests to the new revision from the start of the deployment.
             Self::CreateService(service) if service.settings.shifting.is_some() && service.is_connected() => {
                 10
             }
@@ -202,7 +205,7 @@ impl Command {
             }
             Self::ChangeTaskSets(change) if change.has_registries() => 7,
             Self::ChangeTaskSets(change) if change.has_balancers() => 5,
-            // An older controller would drop the options from its copy of the definition.
+            // An older controller would drop `dockerOptions` from its copy of the task definition.
             Self::RegisterTaskDefinition(new)
                 if new.definition.container_definitions.iter().any(|one| one.docker_options.is_some()) =>
             {
@@ -215,7 +218,7 @@ impl Command {
                 12
             }
             Self::Acm(acm::Command::Put(certificate)) if certificate.failure().is_some() => 12,
-            // Who does not know generations does not keep them, and would refuse the next change later.
+            // An older controller would not store the certificate's generation, and would then reject the next change.
             Self::Acm(acm::Command::Put(certificate)) if certificate.generation != 0 => 5,
             Self::Acm(_) => 4,
             Self::Elb(command) => command.level(),
@@ -229,9 +232,9 @@ impl Command {
             Self::Autoscaling(command) => command.level(),
             Self::Together(commands) => commands.iter().map(Self::level).max().unwrap_or(0).max(7),
             Self::InRegion(there) => there.command.level(),
-            // Written once everybody understands it.
+            // Only proposed once every controller supports the new level.
             Self::RaiseLevel(_) => 0,
-            // What the first release knew.
+            // The commands of the first release.
             Self::Bootstrap(_)
             | Self::PutAccessKey(_)
             | Self::CreateCluster(_)

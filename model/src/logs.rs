@@ -1,7 +1,8 @@
-//! Log groups, and where an event stands in a log.
+//! CloudWatch Logs: log groups, and the position of an event in a log.
 //!
-//! Groups are few and part of the state. Streams and events are many and are not: they are on the controllers' disks, found by
-//! the id of their group, so that a group which is made again under the name of another begins empty.
+//! Log groups are few, and are part of the replicated state. Streams and events are many, and are stored on the
+//! controllers' disks instead. They are keyed by the group's id, so a group that is recreated with the same name starts
+//! empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub mod pattern;
 pub mod validate;
 mod view;
 
-/// For how many days a group may keep its events. Source: CloudWatch Logs API, `PutRetentionPolicy`.
+/// The valid retention periods of a log group, in days. Source: CloudWatch Logs API, `PutRetentionPolicy`.
 pub const RETENTION_DAYS: [u32; 22] =
     [1, 3, 5, 7, 14, 30, 60, 90, 120, 150, 180, 365, 400, 545, 731, 1096, 1827, 2192, 2557, 2922, 3288, 3653];
 
@@ -32,75 +33,73 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The resource policies of a region, by name, or by the ARN of their log group. They are stored and have no effect.
 pub type Policies = OrdMap<String, Arc<ResourcePolicy>>;
 
-/// A resource policy.
+/// A CloudWatch Logs resource policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourcePolicy {
-    /// The policy as it was given.
+    /// The policy text, exactly as it was submitted.
     pub document: String,
-    /// When it was last put.
     pub updated_at: Timestamp,
-    /// Counts its changes, from 1. It is the revision id of a log group's policy.
+    /// Starts at 1 and is incremented on every change. Also serves as the revision id of a log group's policy.
     pub generation: Generation,
 }
 
-/// A change of the resource policies.
+/// A command that creates, replaces or deletes a resource policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetPolicy {
-    /// See [`Policies`].
+    /// The policy's name, or the ARN of its log group. See [`Policies`].
     pub key: String,
-    /// The generation that it replaces; 0 for a new one.
+    /// The generation of the policy being replaced, or 0 for a new policy.
     pub seen: Generation,
-    /// `None` deletes it.
+    /// The new policy. `None` deletes the policy.
     pub policy: Option<ResourcePolicy>,
 }
 
-/// A log group.
+/// A CloudWatch Logs log group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LogGroup {
-    /// Its name.
     pub name: String,
-    /// Under which its streams are kept. Random, and another for each group that ever had this name.
+    /// The random id under which the group's streams are stored. A group that is recreated with the same name gets a
+    /// different id.
     pub id: u64,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// For how long it keeps events; for ever without.
+    /// How long events are retained. `None` means for ever.
     pub retention_days: Option<u32>,
-    /// Tags by their keys.
     pub tags: BTreeMap<String, String>,
-    /// The key that its maker named. Echoed: events are on the controllers' disks as they are.
+    /// The KMS key id given at creation. It is only echoed in responses: events are stored unencrypted on the
+    /// controllers' disks.
     pub key_id: String,
-    /// Such as `STANDARD`. Echoed.
+    /// The log group class, such as `STANDARD`. It is only echoed in responses.
     pub class: String,
-    /// Whether it cannot be deleted.
+    /// Whether deletion protection is enabled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_protected: bool,
-    /// Its metric filters, by name.
+    /// The group's metric filters, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metric_filters: BTreeMap<String, Wire<pb::MetricFilter>>,
-    /// Counts its changes, from 1.
+    /// Starts at 1 and is incremented on every change.
     pub generation: Generation,
 }
 
-/// Where an event stands in a log, and which it is: events with the same position in the same stream are one event that
-/// was sent twice.
+/// The sort key and identity of a log event. Two events with the same position in the same stream are duplicates of one
+/// event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The event's own time.
+    /// The event's timestamp, in Unix milliseconds.
     pub timestamp_ms: i64,
-    /// Orders events of one millisecond.
+    /// Orders events that have the same timestamp.
     pub order: u64,
-    /// Tells apart events of one order.
+    /// Distinguishes events that have the same timestamp and `order`.
     pub origin: u64,
 }
 
-/// Digits of a [`Position`] as text: 16 of the time, 20 of each number.
+/// Field widths in the text form of a [`Position`]: 16 digits for the timestamp, and 20 each for `order` and `origin`.
 const TIME_DIGITS: usize = 16;
 const NUMBER_DIGITS: usize = 20;
 
 // === impl LogGroup ===
 
 impl LogGroup {
-    /// A group that keeps its events for ever.
+    /// Creates a log group that retains its events for ever.
     pub fn new(name: String, id: u64, now: Timestamp) -> Self {
         Self {
             name,
@@ -116,7 +115,7 @@ impl LogGroup {
         }
     }
 
-    /// Events before this time are no longer kept.
+    /// Returns the time before which events have expired, or `None` if the group has no retention period.
     pub fn expired_before(&self, now: Timestamp) -> Option<Timestamp> {
         let days = self.retention_days?;
         let kept_ms = i64::try_from((DAY * days).as_millis()).unwrap_or(i64::MAX);
@@ -127,12 +126,12 @@ impl LogGroup {
 // === impl Position ===
 
 impl Position {
-    /// Before everything of this time.
+    /// Returns the first position with this timestamp.
     pub const fn at(timestamp_ms: i64) -> Self {
         Self { timestamp_ms, order: 0, origin: 0 }
     }
 
-    /// The next there could be.
+    /// Returns the smallest position after this one.
     pub const fn next(self) -> Self {
         let Self { timestamp_ms, order, origin } = self;
         match (origin.checked_add(1), order.checked_add(1)) {
@@ -142,23 +141,23 @@ impl Position {
         }
     }
 
-    /// As controllers tell it to each other.
+    /// Converts the position to the protobuf message that controllers exchange.
     pub const fn to_message(self) -> peer::LogEventKey {
         peer::LogEventKey { timestamp_ms: self.timestamp_ms, order: self.order, origin: self.origin }
     }
 
-    /// What [`Self::to_message`] made.
+    /// Converts a protobuf message to a position. The inverse of [`Self::to_message`].
     pub const fn from_message(message: &peer::LogEventKey) -> Self {
         Self { timestamp_ms: message.timestamp_ms, order: message.order, origin: message.origin }
     }
 
-    /// Fifty-six digits, as many as an event's id has in AWS.
+    /// Formats the position as 56 digits, the length of an event id in AWS.
     pub fn to_text(self) -> String {
         let Self { timestamp_ms, order, origin } = self;
         format!("{:0TIME_DIGITS$}{order:0NUMBER_DIGITS$}{origin:0NUMBER_DIGITS$}", timestamp_ms.max(0))
     }
 
-    /// What [`Self::to_text`] made.
+    /// Parses the output of [`Self::to_text`]. Returns `None` for any other text.
     pub fn from_text(text: &str) -> Option<Self> {
         let is_ours =
             text.len() == TIME_DIGITS + 2 * NUMBER_DIGITS && text.bytes().all(|it| it.is_ascii_digit());

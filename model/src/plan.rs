@@ -1,7 +1,7 @@
-//! Planners: from a view to the commands that bring it closer to what is wanted.
+//! Types shared by all planners. A planner turns a view into the commands that move it towards the desired state.
 //!
-//! A planner is a function. It is called for a key, never told what changed, and does the same after a restart with no
-//! memory. It has no retries: it says when it wants to be called again.
+//! A planner is a pure function. It is called for a key, is not told what changed, and needs no memory across restarts.
+//! It does not retry: it returns the time at which it should be called again.
 
 use std::time::Duration;
 
@@ -9,52 +9,52 @@ use crate::command::Command;
 use crate::core::limits::STOPPED_TASKS;
 use crate::core::time::Timestamp;
 
-/// What a planner wants done.
+/// The result of one call of a planner.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// In order; at most [`crate::ecs::limits::COMMANDS_PER_PLAN`].
+    /// The commands to propose, in order. At most [`crate::ecs::limits::COMMANDS_PER_PLAN`].
     pub commands: Vec<Command>,
-    /// When to look again even if nothing changes.
+    /// When to plan again even if nothing changes.
     pub next_wake: Option<Timestamp>,
-    /// Why it is so, for an operator who asks.
+    /// Explanations of the planner's decisions, for operators.
     pub notes: Vec<String>,
 }
 
-/// What operators set about planning.
+/// The planner settings that operators can configure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// How long a task without a health check has to be RUNNING before it counts as healthy. ECS waits 40 s.
     pub healthy_after: Duration,
-    /// How long an instance may be silent before it is declared lost.
+    /// How long an instance may go without a heartbeat before it is declared lost.
     pub instance_lost_after: Duration,
-    /// How long STOPPED tasks and other things that are over stay describable.
+    /// How long STOPPED tasks and other finished resources can still be described.
     pub retention: Duration,
-    /// How many STOPPED tasks stay describable at most; beyond it the oldest go before their time.
+    /// The maximum number of STOPPED tasks to retain. Beyond it, the oldest are deleted before `retention` has passed.
     pub stopped_tasks: usize,
-    /// The wait after the second crash in a row; doubles with each further one.
+    /// The restart delay after the second crash in a row. It doubles with each further crash.
     pub crash_backoff_base: Duration,
-    /// The longest such wait.
+    /// The longest restart delay after repeated crashes.
     pub crash_backoff_cap: Duration,
-    /// How long a service and the instances of its cluster have to be as they are before tasks move.
+    /// How long a service and its cluster's instances must be unchanged before its tasks are rebalanced.
     pub rebalance_after: Duration,
-    /// The most tasks of one cluster that are on the move at a time.
+    /// The maximum number of tasks per cluster that rebalancing moves at the same time.
     pub rebalance_moves: u32,
 }
 
 // === impl Plan ===
 
 impl Plan {
-    /// Whether there is nothing to do now.
+    /// Whether the plan has no commands.
     pub fn is_quiet(&self) -> bool {
         self.commands.is_empty()
     }
 
-    /// Asks to be called at this time, or earlier if that was asked for already.
+    /// Schedules the next call of the planner at `at`, unless an earlier call is already scheduled.
     pub fn wake_at(&mut self, at: Timestamp) {
         self.next_wake = Some(self.next_wake.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Does what another plan does as well.
+    /// Merges another plan's commands, notes and wake time into this plan.
     pub fn join(&mut self, other: Self) {
         self.commands.extend(other.commands);
         self.notes.extend(other.notes);

@@ -1,6 +1,6 @@
-//! Route 53: hosted zones and their record sets. They belong to the deployment, not to a region.
+//! Route 53: hosted zones and their record sets. They belong to the installation, not to a region.
 //!
-//! A command says what to change, not what the result is, so concurrent changes of one zone do not conflict.
+//! A command describes a change instead of the resulting zone, so concurrent changes to one zone do not conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,33 +34,30 @@ pub struct Tables {
 /// A hosted zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// Without the prefix `/hostedzone/`.
+    /// The zone id, without the prefix `/hostedzone/`.
     pub id: String,
-    /// In lower case, without a trailing dot.
+    /// The domain name, in lower case and without a trailing dot.
     pub name: String,
     /// Unique among all zones.
     pub caller_reference: String,
-    /// As it was given.
     pub comment: Option<String>,
-    /// A private zone has at least one, and a public zone has none.
+    /// The associated VPCs. A private zone has at least one, and a public zone has none.
     pub vpcs: BTreeSet<Vpc>,
-    /// By key.
     pub tags: BTreeMap<String, String>,
 }
 
-/// A VPC that sees a private zone.
+/// A VPC that is associated with a private hosted zone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Vpc {
-    /// The name of its region.
     pub region: String,
-    /// Its id.
     pub id: String,
 }
 
 /// A record set as the API returns it.
 pub type RecordSet = Wire<pb::ResourceRecordSet>;
 
-/// The zone's id, the name with its labels reversed, the type and the set identifier. Route 53 lists in this order.
+/// The key of a record set: the zone's id, the name with its labels reversed, the type and the set identifier. Route 53
+/// lists record sets in this order.
 pub type Key = (String, String, String, String);
 
 /// A change of hosted zones.
@@ -75,37 +72,38 @@ pub enum Command {
 /// A change of one zone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Edit {
-    /// Deletes it, if it has only its NS and SOA records.
+    /// Deletes the zone, if it has only its NS and SOA records.
     Delete,
-    /// Replaces its comment.
+    /// Replaces the zone's comment.
     Comment(Option<String>),
-    /// Makes it visible in a VPC.
+    /// Associates the zone with a VPC, in which its names then resolve.
     Associate(Vpc),
-    /// The opposite.
+    /// Removes the zone's association with a VPC.
     Disassociate(Vpc),
-    /// Removes the tags with the listed keys, and sets the others.
+    /// Sets the tags in the map, and removes the tags whose keys are in the list.
     Tags(BTreeMap<String, String>, Vec<String>),
-    /// Changes record sets, all or none.
+    /// Applies a batch of record set changes atomically.
     Records(Vec<(Action, RecordSet)>),
 }
 
-/// What happens to a record set.
+/// The action of one change in a batch of record set changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// It must not exist.
+    /// Creates the record set, which must not exist yet.
     Create,
-    /// It is created or replaced.
+    /// Creates or replaces the record set.
     Upsert,
-    /// It must exist with the same values.
+    /// Deletes the record set, which must exist with the same values.
     Delete,
 }
 
-/// The name servers of every zone. They are under `.invalid`, because Berth serves no zone to the public.
+/// Returns the name servers that every zone reports. They are under `.invalid`, because Berth does not serve zones
+/// publicly.
 pub fn name_servers() -> Vec<String> {
     (1..=4).map(|number| format!("ns-{number}.berth.invalid")).collect()
 }
 
-/// The id in `Z123` or `/hostedzone/Z123`.
+/// Returns the bare zone id, given `Z123` or `/hostedzone/Z123`.
 pub fn short_id(id: &str) -> &str {
     id.rsplit('/').next().unwrap_or(id)
 }
@@ -118,12 +116,12 @@ impl Tables {
         self.zones.is_empty()
     }
 
-    /// Every zone, by id.
+    /// Returns all hosted zones, sorted by id.
     pub fn zones(&self) -> impl Iterator<Item = &Zone> {
         self.zones.values().map(AsRef::as_ref)
     }
 
-    /// The zone with this id, which may have its prefix.
+    /// Returns the zone with this id, which may have the prefix `/hostedzone/`.
     pub fn zone(&self, id: &str) -> Result<&Zone, ApiError> {
         let id = short_id(id);
         self.zones.get(id).map(AsRef::as_ref).ok_or_else(|| {
@@ -134,12 +132,12 @@ impl Tables {
         })
     }
 
-    /// The record sets of a zone.
+    /// Returns the record sets of a zone, sorted by key.
     pub fn records(&self, zone_id: &str) -> impl Iterator<Item = (&Key, &RecordSet)> {
         self.records_from((zone_id.to_owned(), String::new(), String::new(), String::new()))
     }
 
-    /// The record sets of a key's zone, from that key on.
+    /// Returns the record sets in the zone of `first`, starting at that key.
     pub fn records_from(&self, first: Key) -> impl Iterator<Item = (&Key, &RecordSet)> {
         let zone_id = first.0.clone();
         self.records.range(first..).take_while(move |(key, _)| key.0 == zone_id)
@@ -149,12 +147,12 @@ impl Tables {
 // === impl Zone ===
 
 impl Zone {
-    /// Whether only its VPCs see it.
+    /// Whether the zone is private, that is, visible only in its associated VPCs.
     pub fn is_private(&self) -> bool {
         !self.vpcs.is_empty()
     }
 
-    /// Whether a name, in lower case and without a trailing dot, is in it.
+    /// Whether `name` is the zone's apex or a name below it. `name` must be in lower case, without a trailing dot.
     pub fn contains(&self, name: &str) -> bool {
         name.strip_suffix(&self.name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     }

@@ -1,7 +1,8 @@
 //! The part of S3 that deployment tools need: buckets, and the names and metadata of objects.
 //!
-//! An object's bytes are in the blob store, as one blob per part, encrypted with a data key that is sealed here. Bucket
-//! names are global, as on AWS, so the tables are only in the deployment's own region.
+//! An object's bytes are in the blob store, as one blob per part. They are encrypted with a data key, which is stored
+//! here in sealed form. Bucket names are global, as on AWS, so these tables belong to the installation, not to a
+//! region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,133 +30,123 @@ pub struct Tables {
     pub(crate) buckets: OrdMap<String, Arc<Bucket>>,
 }
 
-/// A bucket and everything in it.
+/// An S3 bucket, with its objects and multipart uploads.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// The region that it reports. Calls in every region reach it.
+    /// The region that the bucket reports. The bucket is accessible from every region.
     pub region: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Its resource policy.
+    /// The bucket policy.
     pub policy: Option<Document>,
-    /// Its other settings. The region, the policy and the ACL are not set in this message.
+    /// The bucket's other settings. The region, the policy and the ACL are not set in this message.
     pub settings: Wire<pb::BucketSettings>,
-    /// By key.
+    /// The objects, by key.
     pub objects: OrdMap<String, Arc<Object>>,
     /// Multipart uploads in progress, by id.
     pub uploads: OrdMap<String, Arc<Upload>>,
-    /// What its objects and uploads count against [`limits::INDEX_BYTES`].
+    /// The bytes that the bucket's objects and uploads count against [`limits::INDEX_BYTES`].
     pub(crate) index_bytes: usize,
 }
 
-/// The only version of an object.
+/// An S3 object. Only its latest version is stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Object {
-    /// Without quotes.
+    /// The entity tag, without quotes.
     pub etag: String,
-    /// When it was written.
     pub modified_at: Timestamp,
-    /// Its headers, user metadata and tags.
+    /// The object's headers, user metadata and tags.
     pub attributes: Wire<pb::Attributes>,
-    /// The verified checksum of the whole object, if its writer gave one.
+    /// The verified checksum of the whole object, if the client sent one.
     pub checksum: Option<Wire<pb::Checksum>>,
-    /// The data key, sealed for [`seal_of`] the object.
+    /// The data key, encrypted with the object's [`seal_of`] as associated data.
     pub sealed_key: Vec<u8>,
-    /// In order. There is at least one.
+    /// The object's parts, in order. There is at least one.
     pub parts: Vec<Part>,
-    /// The multipart upload that created it, so that completing it can be repeated.
+    /// The id of the multipart upload that created the object, so that `CompleteMultipartUpload` can be retried.
     pub upload_id: Option<String>,
 }
 
-/// Consecutive bytes of an object.
+/// A contiguous range of an object's bytes, stored as one encrypted blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Of the plain text.
+    /// The size of the plaintext, in bytes.
     pub size: u64,
-    /// The ciphertext.
+    /// The digest of the blob that holds the ciphertext.
     pub blob: Digest,
-    /// Of the ciphertext.
+    /// The size of the ciphertext, in bytes.
     pub blob_size: u64,
-    /// Random. It makes the nonces of this part differ from those of all others with the same data key.
+    /// A random value that makes this part's nonces differ from those of all other parts with the same data key.
     pub salt: u64,
 }
 
 /// A multipart upload in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The request that started it.
+    /// The request that started the upload.
     pub request: Wire<pb::CreateMultipartUploadRequest>,
-    /// When it was started.
     pub created_at: Timestamp,
-    /// The data key of the future object.
+    /// The encrypted data key of the object that the upload will create.
     pub sealed_key: Vec<u8>,
-    /// By part number.
+    /// The parts uploaded so far, by part number.
     pub parts: OrdMap<u32, UploadedPart>,
 }
 
-/// Bytes that were verified and stored.
+/// An uploaded part whose bytes have been verified and stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UploadedPart {
-    /// Where they are.
+    /// The blob that holds the bytes.
     pub part: Part,
-    /// Their MD5, in hexadecimal.
+    /// The MD5 of the part, in hexadecimal.
     pub etag: String,
-    /// Their checksum, if the writer named an algorithm.
+    /// The checksum of the part, if the client chose an algorithm.
     pub checksum: Option<Wire<pb::Checksum>>,
-    /// When they were stored.
     pub stored_at: Timestamp,
 }
 
 /// A change of one bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// Its name.
+    /// The bucket's name.
     pub bucket: String,
-    /// The change.
     pub action: Action,
 }
 
-/// What a [`Command`] does.
+/// The change that a [`Command`] makes to its bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Action {
-    /// Creates the bucket, which is empty.
+    /// Creates an empty bucket.
     Create(Bucket),
     /// Deletes the bucket with its uploads, if it has no objects.
     Delete,
-    /// Changes one setting, so that concurrent changes of others are not lost.
+    /// Changes a single setting, so that concurrent changes to other settings are not lost.
     Configure(Setting),
     /// Creates or replaces an object.
     PutObject(Write),
-    /// Deletes objects. Those that do not exist are skipped.
+    /// Deletes objects, and skips keys that do not exist.
     DeleteObjects {
-        /// Their keys.
         keys: Vec<String>,
-        /// The entity tag that each must have.
+        /// The entity tag that each object must have, if the deletion is conditional.
         if_match: Option<String>,
     },
     /// Deletes each of these objects, unless it was written again after the given time.
     ExpireObjects(Vec<(String, Timestamp)>),
     /// Replaces the tags of an object.
     TagObject {
-        /// Its key.
         key: String,
         /// The new tags.
         tags: BTreeMap<String, String>,
     },
     /// Starts a multipart upload.
     CreateUpload {
-        /// Its id.
         id: String,
-        /// It has no parts.
+        /// The new upload, which has no parts yet.
         upload: Upload,
     },
     /// Adds or replaces a part.
     PutPart {
-        /// The id of its upload.
+        /// The id of the multipart upload.
         id: String,
-        /// Its number.
         number: u32,
-        /// Its bytes.
         part: UploadedPart,
     },
     /// Removes the uploads with these ids.
@@ -165,15 +156,15 @@ pub enum Action {
 /// One setting of a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Setting {
-    /// The resource policy.
+    /// The bucket policy. `None` deletes it.
     Policy(Option<Document>),
-    /// All tags.
+    /// The complete set of tags.
     Tags(BTreeMap<String, String>),
-    /// `BucketKeyEnabled`.
+    /// The `BucketKeyEnabled` encryption setting.
     BucketKey(bool),
-    /// The public access block.
+    /// The public access block. `None` deletes it.
     PublicAccessBlock(Option<Wire<pb::PublicAccessBlock>>),
-    /// `ObjectOwnership`, or empty.
+    /// The `ObjectOwnership` setting. Empty deletes it.
     Ownership(String),
     /// The versioning status.
     Versioning(String),
@@ -181,22 +172,23 @@ pub enum Setting {
     Lifecycle(Vec<Wire<pb::LifecycleRule>>),
 }
 
-/// A new object, and what must hold when it is written.
+/// An object to write, and the preconditions of the write.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
-    /// Its key.
     pub key: String,
-    /// If it has an upload id, that upload must still have its parts, and is removed.
+    /// The new object. If it has an upload id, that multipart upload must still have the object's parts, and is
+    /// removed.
     pub object: Object,
     /// The entity tag that the replaced object must have, or `*`.
     pub if_match: Option<String>,
     /// Whether the key must be unused.
     pub if_absent: bool,
-    /// The bucket and key of an object that must still have the same parts. Otherwise they may have been deleted.
+    /// For a copy, the bucket and key of the source object. The source must still have the same parts, because
+    /// otherwise their blobs may have been deleted.
     pub copy_of: Option<(String, String)>,
 }
 
-/// The associated data with which the data key of an object is sealed.
+/// Returns the associated data with which an object's data key is encrypted.
 pub fn seal_of(bucket: &str, key: &str) -> String {
     format!("s3://{bucket}/{key}")
 }
@@ -209,12 +201,13 @@ impl Tables {
         self.buckets.is_empty()
     }
 
-    /// All buckets, by name.
+    /// Returns all buckets, sorted by name.
     pub fn buckets(&self) -> impl Iterator<Item = (&str, &Bucket)> {
         self.buckets.iter().map(|(name, bucket)| (name.as_str(), bucket.as_ref()))
     }
 
-    /// Every blob that an object or an upload needs, with its size. Copies repeat a blob.
+    /// Returns every blob that an object or an upload refers to, with its size. A blob shared by copies appears once
+    /// for each copy.
     pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64)> {
         let parts = self.buckets.values().flat_map(|bucket| {
             let uploaded = bucket.uploads.values().flat_map(|upload| upload.parts.values());
@@ -231,12 +224,12 @@ impl Tables {
 // === impl Object ===
 
 impl Object {
-    /// In bytes.
+    /// Returns the object's size in bytes.
     pub fn size(&self) -> u64 {
         self.parts.iter().map(|part| part.size).sum()
     }
 
-    /// Whether an entity tag of a precondition selects it.
+    /// Whether the entity tag in a precondition matches this object. `*` matches any object.
     pub fn matches(&self, etag: &str) -> bool {
         etag == "*" || etag == self.etag
     }

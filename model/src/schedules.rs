@@ -28,24 +28,24 @@ pub use run::Attempt;
 use run::{History, Run, RunPolicy};
 use timing::Timing;
 
-/// The feature level of these commands.
+/// The feature level that the commands of EventBridge Scheduler require.
 pub const LEVEL: u32 = 16;
 
-/// The group that always exists.
+/// The name of the schedule group that always exists.
 pub const DEFAULT_GROUP: &str = "default";
 
 /// The service principal that assumes the role of a schedule.
 pub const PRINCIPAL: &str = "scheduler.amazonaws.com";
 
-/// Everything of a region.
+/// The schedule groups, schedules and job histories of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    /// By name. The default group is stored only once it was tagged.
+    /// The schedule groups, by name. The default group is stored only after it has been tagged.
     pub(crate) groups: OrdMap<String, Arc<Group>>,
-    /// By group and name.
+    /// The schedules, by group and name.
     pub(crate) schedules: OrdMap<(String, String), Arc<Schedule>>,
-    /// Of every schedule, of rules that have fired or have a policy, and of recently deleted jobs.
+    /// The run histories of all schedules, of rules that have fired or have a run policy, and of recently deleted jobs.
     pub(crate) histories: OrdMap<JobKey, Arc<History>>,
 }
 
@@ -54,34 +54,31 @@ pub struct Tables {
 pub struct Group {
     /// Unique in the region.
     pub name: String,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Of the request that created it.
+    /// The idempotency token of the request that created the group.
     pub client_token: String,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// A schedule.
+/// An EventBridge Scheduler schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// The name of its group.
+    /// The name of the schedule group.
     pub group: String,
-    /// Unique in its group.
+    /// Unique within the schedule group.
     pub name: String,
-    /// As it was given, with defaults filled in. Its client token is that of the creation.
+    /// The schedule as it was requested, with defaults filled in. The client token is the one from the create request.
     pub spec: Wire<pb::CreateScheduleRequest>,
-    /// When it fires.
+    /// When the schedule fires.
     pub timing: Timing,
-    /// What it invokes. Without a role, Berth runs the task itself: PutJob has authorised that.
+    /// The target that the schedule invokes. If the target has no role, Berth runs the task itself, which `PutJob` has
+    /// already authorised.
     pub target: Arc<Target>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it was last changed.
     pub updated_at: Timestamp,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
@@ -94,7 +91,7 @@ pub enum JobKey {
     Rule(String),
 }
 
-/// A change of the tables.
+/// A change to schedule groups, schedules or job histories.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a group, or replaces it with its next generation.
@@ -103,34 +100,33 @@ pub enum Command {
     DeleteGroup(String),
     /// Creates a schedule, or replaces it with its next generation.
     PutSchedule(Schedule),
-    /// Deletes this generation of a schedule. Its history stays.
+    /// Deletes a schedule, if it is still at this generation. Its run history is retained.
     DeleteSchedule { group: String, name: String, generation: Generation },
     /// Sets the run policy of a job.
     SetPolicy(JobKey, RunPolicy),
     /// Adds or changes runs.
     Advance(Advance),
-    /// Deletes this generation of the history of a deleted job.
+    /// Deletes the history of a deleted job, if the history is still at this generation.
     DeleteHistory { job: JobKey, generation: Generation },
 }
 
-/// The next state of a job's history.
+/// An update of a job's run history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Advance {
-    /// The job.
     pub job: JobKey,
-    /// Of the history that it was decided from.
+    /// The generation of the history that this update was planned from.
     pub generation: Generation,
-    /// The newest fire time that has a run.
+    /// The newest fire time for which a run has been recorded.
     pub fired_through: Option<Timestamp>,
-    /// Whether the job no longer exists.
+    /// Whether the job has been deleted.
     pub is_deleted: bool,
     /// New and changed runs.
     pub runs: Vec<Run>,
-    /// For the outbox.
+    /// The deliveries to add to the outbox.
     pub deliveries: Vec<(Origin, Delivery)>,
 }
 
-/// The ARN of a schedule group.
+/// Returns the ARN of a schedule group.
 pub fn group_arn(scope: &Scope, name: &str) -> String {
     arn(scope, &format!("schedule-group/{name}"))
 }
@@ -143,23 +139,22 @@ impl Tables {
         self.groups.is_empty() && self.schedules.is_empty() && self.histories.is_empty()
     }
 
-    /// A group.
+    /// Returns the schedule group with this name. The default group is returned even if it is not stored.
     pub fn group(&self, name: &str) -> Option<Group> {
         let default = || (name == DEFAULT_GROUP).then(|| Group { name: name.to_owned(), ..Group::default() });
         self.groups.get(name).map(|group| Group::clone(group)).or_else(default)
     }
 
-    /// A schedule.
     pub fn schedule(&self, group: &str, name: &str) -> Option<&Schedule> {
         self.schedules.get(&(group.to_owned(), name.to_owned())).map(AsRef::as_ref)
     }
 
-    /// The history of a job.
+    /// Returns the run history of a job.
     pub fn history(&self, job: &JobKey) -> Option<&History> {
         self.histories.get(job).map(AsRef::as_ref)
     }
 
-    /// Records an attempt of a delivery on the run that waits for it, and returns that run's job.
+    /// Records the result of a delivery attempt on the run that waits for that delivery, and returns the run's job.
     pub(crate) fn settle(
         &mut self,
         origin: &Origin,
@@ -179,12 +174,11 @@ impl Tables {
 // === impl Schedule ===
 
 impl Schedule {
-    /// Its key as a job.
+    /// Returns the schedule's job key.
     pub fn key(&self) -> JobKey {
         JobKey::Schedule(self.group.clone(), self.name.clone())
     }
 
-    /// Whether it fires.
     pub fn is_enabled(&self) -> bool {
         self.spec.state() == "ENABLED"
     }
@@ -211,7 +205,7 @@ impl JobKey {
 }
 
 impl fmt::Display for JobKey {
-    /// As requests name it.
+    /// Formats the key as requests spell it: `NAME`, `GROUP/NAME` or `rule:NAME`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Schedule(group, name) if group == DEFAULT_GROUP => out.write_str(name),

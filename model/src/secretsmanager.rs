@@ -1,7 +1,7 @@
-//! Secrets: values with versions and stages, as the Secrets Manager keeps them.
+//! Secrets Manager: secrets with versions and staging labels.
 //!
-//! A value is sealed by whoever proposes it: the state never holds one in the clear. A deleted secret stays for its
-//! recovery window, in which it can be restored and not be read.
+//! A value is encrypted before its command is proposed, so the state never holds plaintext. A deleted secret is
+//! retained for its recovery window, during which it can be restored but not read.
 
 use std::collections::BTreeMap;
 
@@ -18,51 +18,46 @@ pub mod limits;
 pub mod validate;
 mod view;
 
-/// The stage of the value that a secret has.
+/// The staging label of a secret's current version.
 pub const CURRENT: &str = "AWSCURRENT";
-/// The stage of the value that it had before.
+/// The staging label of the version that was current before.
 pub const PREVIOUS: &str = "AWSPREVIOUS";
 
-/// One value of a secret.
+/// One version of a secret's value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretVersion {
-    /// Chosen by whoever wrote it, or for them.
+    /// The version id, chosen by the client or generated for it.
     pub id: String,
-    /// The value, encrypted under the cluster's sealing key.
+    /// The value, encrypted with the installation's sealing key.
     pub sealed_value: Vec<u8>,
-    /// Whether it is the base 64 text of bytes.
+    /// Whether the value is binary data, encoded as Base64.
     pub is_binary: bool,
-    /// The stages that it is at. Without any it is kept for a while and found by its id only.
+    /// The version's staging labels. A version without labels is retained for a while, and can be found only by its id.
     pub stages: Vec<String>,
-    /// When it was written.
     pub created_at: Timestamp,
 }
 
-/// A secret.
+/// A Secrets Manager secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// Its name.
     pub name: String,
-    /// What its ARN has after the name, so that a secret made again under the name is another.
+    /// The suffix after the name in the secret's ARN. It distinguishes a secret that is recreated with the same name.
     pub suffix: String,
-    /// What it is, in the words of whoever made it.
     pub description: String,
-    /// The key that the writer named. Echoed: values are sealed under the cluster's own.
+    /// The KMS key id that the client gave. It is only echoed in responses: values are encrypted with the
+    /// installation's sealing key.
     pub key_id: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When it changed last.
     pub changed_at: Timestamp,
-    /// When it is forgotten, once it is deleted.
+    /// When the secret will be permanently deleted. `None` unless it is scheduled for deletion.
     pub delete_at: Option<Timestamp>,
-    /// Its values, oldest first.
+    /// The secret's versions, oldest first.
     pub versions: Vec<SecretVersion>,
-    /// Counts its changes.
+    /// Incremented on every change.
     pub generation: Generation,
-    /// Tags by their keys.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Its resource policy.
+    /// The secret's resource policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Document>,
 }
@@ -70,12 +65,12 @@ pub struct Secret {
 // === impl Secret ===
 
 impl Secret {
-    /// What a sealed value is bound to.
+    /// Returns the associated data with which the values of the secret `name` are encrypted.
     pub fn seal_of(name: &str) -> String {
         format!("secret:{name}")
     }
 
-    /// The value of an id, of a stage, or of both.
+    /// Returns the version with the given id, staging label, or both. If neither is given, returns the current version.
     pub fn version(&self, id: Option<&str>, stage: Option<&str>) -> Option<&SecretVersion> {
         let stage = stage.or_else(|| id.is_none().then_some(CURRENT));
         let is_wanted = |version: &&SecretVersion| {
@@ -85,7 +80,8 @@ impl Secret {
         self.versions.iter().find(is_wanted)
     }
 
-    /// Adds a value, which takes its stages from those that had them. The one that was current is the previous one then.
+    /// Adds a version, and moves its staging labels from the versions that had them. If the new version is
+    /// `AWSCURRENT`, the version that was current becomes `AWSPREVIOUS`.
     pub(crate) fn push(&mut self, version: SecretVersion) {
         if version.stages.iter().any(|stage| stage == CURRENT) {
             self.retire_current();
@@ -100,8 +96,8 @@ impl Secret {
         }
     }
 
-    /// Takes a stage from the version that is at it, and gives it to the one with this id. Where the current one was is
-    /// the previous one then.
+    /// Moves a staging label to the version with the id `to`, or removes the label if `to` is `None`. When `AWSCURRENT`
+    /// moves, the version that had it becomes `AWSPREVIOUS`.
     pub(crate) fn move_stage(&mut self, stage: &str, to: Option<&str>) {
         if stage == CURRENT {
             self.retire_current();
@@ -114,7 +110,7 @@ impl Secret {
         }
     }
 
-    /// Makes the current version the previous one as well; whoever asks for it gives the first stage to another.
+    /// Moves the `AWSPREVIOUS` label to the current version. The caller then moves `AWSCURRENT` to another version.
     fn retire_current(&mut self) {
         let is_current = |known: &SecretVersion| known.stages.iter().any(|stage| stage == CURRENT);
         let current = self.versions.iter().position(is_current);

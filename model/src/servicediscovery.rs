@@ -1,9 +1,10 @@
-//! Names of services, as AWS Cloud Map has them: namespaces, the names in them, and who is found under each.
+//! AWS Cloud Map: namespaces, their services (called [`Name`] here), and the instances of each service.
 //!
-//! Tasks are found without being written down: they follow from services that name a registry, so one that is to stop is gone in the entry that
-//! says so. Only what a client registered by hand is stored.
+//! Tasks are not stored as instances. They are derived from the ECS services that have a service registry, so a task
+//! disappears from discovery in the same log entry that requests its stop. Only instances that a client registered
+//! manually are stored.
 
-// The type of an address, which is in `core` because it does no IO.
+// Imported from `core`, because the model does no I/O and needs only the address type.
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,163 +23,155 @@ pub mod limits;
 pub mod validate;
 pub mod view;
 
-/// Everything of a region.
+/// The Cloud Map namespaces, services and operations of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By id.
+    /// The namespaces, by id.
     #[serde(default)]
     pub(crate) namespaces: OrdMap<String, Arc<Namespace>>,
-    /// By id.
+    /// The Cloud Map services, by id.
     #[serde(default)]
     pub(crate) names: OrdMap<String, Arc<Name>>,
-    /// What was done, the newest last.
+    /// The recent operations, oldest first.
     #[serde(default)]
     pub(crate) operations: Vector<Arc<Operation>>,
 }
 
-/// Where names are unique.
+/// A Cloud Map namespace, within which service names are unique.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
     /// `ns-` and 16 letters and digits.
     pub id: String,
-    /// What names end with.
+    /// The namespace's name, which is the suffix of its services' DNS names.
     pub name: String,
-    /// Who is asked for them.
+    /// Whether services are discovered only through the API, or also through DNS.
     pub kind: Kind,
-    /// For people.
     pub description: String,
-    /// By which a repeated request is known.
+    /// The `CreatorRequestId`, which identifies a retried create request.
     pub request_id: String,
-    /// How long a resolver may remember that there is no such name, in seconds.
+    /// The SOA TTL: how long a resolver may cache that a name does not exist, in seconds.
     pub ttl_s: u32,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What people mark it with.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// Who is asked for the names of a namespace.
+/// The type of a namespace, which determines how its services are discovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// The API alone.
+    /// Services are discovered only through the API.
     Http,
-    /// Resolvers of the cluster as well.
+    /// Services are discovered through the API and through Berth's DNS resolvers.
     Private,
-    /// As [`Kind::Private`]. Somebody else may know other names of the same zone.
+    /// Like [`Kind::Private`], but external DNS servers may have other names in the same zone.
     Public,
 }
 
-/// What Cloud Map calls a service: a name that leads to instances.
+/// A Cloud Map service: a name that resolves to instances.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Name {
     /// `srv-` and 16 letters and digits.
     pub id: String,
-    /// Unique in its namespace.
+    /// Unique within the namespace.
     pub name: String,
-    /// The id of that.
+    /// The id of the namespace.
     pub namespace: String,
-    /// For people.
     pub description: String,
-    /// By which a repeated request is known.
+    /// The `CreatorRequestId`, which identifies a retried create request.
     pub request_id: String,
-    /// What resolvers say; nothing for one that only the API knows.
+    /// The DNS configuration. `None` if the service is discoverable only through the API.
     pub records: Option<Records>,
-    /// Whether somebody tells how those are that were registered by hand.
+    /// Whether the service has a custom health check, through which clients report the health of manually registered
+    /// instances.
     pub is_checked: bool,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// What clients keep with it.
+    /// Custom attributes, set with `UpdateServiceAttributes`.
     #[serde(default)]
     pub attributes: BTreeMap<String, String>,
-    /// What people mark it with.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Counts up with every change but those of its instances.
+    /// Incremented on every change, except changes to `instances`.
     pub generation: Generation,
-    /// Those that were registered by hand, by id.
+    /// The manually registered instances, by id.
     #[serde(default)]
     pub instances: OrdMap<String, Arc<Instance>>,
-    /// When one of those came or went.
+    /// When a manually registered instance was last added, removed or given different attributes.
     #[serde(default)]
     pub instances_at: Timestamp,
-    /// The service of which a port is reached by it, over proxies. It goes with that.
+    /// The ECS service that created this Cloud Map service for Service Connect, if any. The two are deleted together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<ServiceKey>,
-    /// What stands for it on every host.
+    /// The Service Connect virtual IP that the name resolves to on every host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<Ipv4Addr>,
 }
 
-/// What resolvers say of a name.
+/// The DNS configuration of a Cloud Map service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Records {
-    /// One instance at a time, instead of several.
+    /// Whether the routing policy is `WEIGHTED`, which returns one instance per query, instead of `MULTIVALUE`.
     pub is_weighted: bool,
-    /// `A`, `AAAA`, `SRV` or `CNAME`, and how many seconds each may be remembered.
+    /// The TTL in seconds of each record type: `A`, `AAAA`, `SRV` or `CNAME`.
     pub ttls_s: BTreeMap<String, u32>,
 }
 
-/// Somebody who was registered by hand.
+/// An instance that a client registered manually with `RegisterInstance`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
-    /// Where it is, and what else was said of it.
+    /// The instance's attributes, including its address and port.
     pub attributes: BTreeMap<String, String>,
-    /// By which a repeated request is known.
+    /// The `CreatorRequestId` of the request that registered the instance.
     pub request_id: String,
-    /// What somebody said of its health.
+    /// Whether a client has reported the instance as unhealthy.
     pub is_ill: bool,
 }
 
-/// Something that was done. Clients ask whether it is.
+/// The record of a completed change, which clients poll with `GetOperation`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// What they ask with.
     pub id: String,
-    /// Such as `CREATE_NAMESPACE`.
+    /// The operation type, such as `CREATE_NAMESPACE`.
     pub kind: String,
-    /// When it was.
+    /// When the operation was performed.
     pub at: Timestamp,
-    /// Such as `NAMESPACE`, and the id of that.
+    /// The ids of the affected resources, by target type such as `NAMESPACE`.
     pub targets: BTreeMap<String, String>,
 }
 
-/// A change of the tables, and what clients hear of it.
+/// A change to the Cloud Map tables, and the operation that records it for clients.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// What changes.
     pub change: Change,
-    /// None for what clients need not ask about.
+    /// `None` for API calls that return no operation id.
     pub operation: Option<Operation>,
 }
 
-/// See [`Command`].
+/// The change that a [`Command`] makes to the Cloud Map tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// Makes a namespace, or replaces it by its next generation.
+    /// Creates a namespace, or replaces it with its next generation.
     PutNamespace(Box<Namespace>),
-    /// Takes out a namespace without names.
+    /// Deletes a namespace that has no services.
     DeleteNamespace(String),
-    /// Makes a name, or replaces it by its next generation. Its instances stay.
+    /// Creates a Cloud Map service, or replaces it with its next generation. Its instances are preserved.
     PutName(Box<Name>),
-    /// Takes out a name without instances.
+    /// Deletes a Cloud Map service. It must have no instances, unless an ECS service owns it.
     DeleteName(String),
     /// Registers an instance, or replaces it.
     PutInstance {
-        /// The id of its name.
+        /// The id of the Cloud Map service.
         name: String,
-        /// Its own.
+        /// The instance id.
         id: String,
-        /// The instance.
         instance: Instance,
     },
-    /// Takes out an instance.
+    /// Deregisters an instance.
     DeleteInstance {
-        /// The id of its name.
+        /// The id of the Cloud Map service.
         name: String,
-        /// Its own.
+        /// The instance id.
         id: String,
     },
 }
@@ -186,49 +179,48 @@ pub enum Change {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing that anybody could ask for.
+    /// Whether there are no namespaces and no recorded operations.
     pub fn is_empty(&self) -> bool {
         self.namespaces.is_empty() && self.operations.is_empty()
     }
 
-    /// Every namespace, by id.
+    /// Returns all namespaces, sorted by id.
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.namespaces.values().map(AsRef::as_ref)
     }
 
-    /// A namespace by its id.
     pub fn namespace(&self, id: &str) -> Option<&Namespace> {
         self.namespaces.get(id).map(AsRef::as_ref)
     }
 
-    /// Every name, by id.
+    /// Returns all Cloud Map services, sorted by id.
     pub fn names(&self) -> impl Iterator<Item = &Name> {
         self.names.values().map(AsRef::as_ref)
     }
 
-    /// The names of a namespace.
+    /// Returns the Cloud Map services in the namespace with this id.
     pub fn names_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Name> {
         self.names().filter(move |name| name.namespace == namespace)
     }
 
-    /// A name by its id.
+    /// Returns the Cloud Map service with this id.
     pub fn name(&self, id: &str) -> Option<&Name> {
         self.names.get(id).map(AsRef::as_ref)
     }
 
-    /// A name by the ARN that services have in their registries.
+    /// Looks up a Cloud Map service by ARN, as given in an ECS service's `serviceRegistries`.
     pub fn registry(&self, arn: &str, scope: &Scope) -> Option<&Name> {
         let found = self.name(arn.rsplit('/').next()?)?;
         (found.arn(scope) == arn).then_some(found)
     }
 
-    /// The same with one name more.
+    /// Returns a copy of the tables with this Cloud Map service added.
     pub(crate) fn with(&self, name: Name) -> Self {
         let names = self.names.update(name.id.clone(), Arc::new(name));
         Self { names, ..self.clone() }
     }
 
-    /// What was done, the newest first.
+    /// Returns the recorded operations, newest first.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.operations.iter().rev().map(AsRef::as_ref)
     }
@@ -237,7 +229,6 @@ impl Tables {
 // === impl Namespace ===
 
 impl Namespace {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.discovery(format_args!("namespace/{}", self.id))
     }
@@ -246,7 +237,7 @@ impl Namespace {
 // === impl Kind ===
 
 impl Kind {
-    /// As the API spells it.
+    /// Returns the namespace type's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "HTTP",
@@ -255,7 +246,7 @@ impl Kind {
         }
     }
 
-    /// Whether resolvers know its names.
+    /// Whether namespaces of this type are served through DNS.
     pub const fn has_records(self) -> bool {
         match self {
             Self::Private | Self::Public => true,
@@ -267,12 +258,11 @@ impl Kind {
 // === impl Name ===
 
 impl Name {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.discovery(format_args!("service/{}", self.id))
     }
 
-    /// As it is shown, in a namespace of this kind.
+    /// Returns the service's `DnsConfig` for API responses, or `None` if it has no DNS records.
     pub fn dns_config(&self) -> Option<pb::DnsConfig> {
         let records = self.records.as_ref()?;
         let record = |(kind, ttl_s): (&String, &u32)| pb::DnsRecord {
@@ -287,18 +277,19 @@ impl Name {
     }
 }
 
-/// The next generation of a name, as it is. Its instances are where they are.
+/// Returns a copy of a Cloud Map service at its next generation, for a `PutName` command. Instances are omitted,
+/// because `apply` preserves the stored ones.
 pub(crate) fn next_of(name: &Name) -> Name {
     Name { generation: name.generation + 1, instances: imbl::OrdMap::new(), ..name.clone() }
 }
 
-/// The refusal to delete a namespace that has names.
+/// Returns the error for deleting a namespace that still has services.
 pub(crate) fn namespace_in_use() -> ApiError {
     let text = "Namespace has associated services; delete the services before deleting the namespace";
     ApiError::new(Exception::DiscoveryInUse, text)
 }
 
-/// The refusal to delete a name that has instances.
+/// Returns the error for deleting a Cloud Map service that still has instances.
 pub(crate) fn name_in_use() -> ApiError {
     let text = "Service contains registered instances; delete the instances before deleting the service";
     ApiError::new(Exception::DiscoveryInUse, text)

@@ -19,78 +19,75 @@ mod tests;
 pub mod validate;
 pub mod view;
 
-/// The feature level of these commands.
+/// The feature level that the SNS commands require.
 pub const LEVEL: u32 = 16;
 
-/// Everything of a region.
+/// The SNS topics and subscriptions of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    /// By name.
+    /// Topics, keyed by name.
     pub(crate) topics: OrdMap<String, Arc<Topic>>,
-    /// By ARN, which begins with that of the topic.
+    /// Subscriptions, keyed by ARN. A subscription's ARN starts with its topic's ARN.
     pub(crate) subscriptions: OrdMap<String, Arc<Subscription>>,
 }
 
-/// A topic.
+/// An SNS topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Unique in the region.
+    /// The topic name, unique within the region.
     pub name: String,
-    /// Who may use it, besides those whom their own policies allow.
+    /// The topic's resource policy, which grants access in addition to the callers' identity policies.
     pub policy: Document,
-    /// Its other attributes, as they were given. None is empty.
+    /// The remaining topic attributes, as the caller provided them. Empty values are not stored.
     pub attributes: BTreeMap<String, String>,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// Counts up with every change.
+    /// Incremented on every change to the topic.
     pub generation: Generation,
 }
 
-/// A subscription.
+/// A subscription to an SNS topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Its ARN.
     pub arn: String,
-    /// How messages are sent.
     pub protocol: Protocol,
-    /// As it is shown: without a password, and without the path of a chat webhook.
+    /// The endpoint as the API displays it: without a password, and without the path of a chat webhook.
     pub endpoint: String,
     /// The encrypted [`Secrets`].
     pub sealed: Vec<u8>,
-    /// Whether it receives messages.
+    /// Whether the subscription is confirmed. Only confirmed subscriptions receive published messages.
     pub is_confirmed: bool,
-    /// As they were given. None is empty.
+    /// The subscription attributes, as the caller provided them. Empty values are not stored.
     pub attributes: BTreeMap<String, String>,
-    /// Counts up with every change.
+    /// Incremented on every change to the subscription.
     pub generation: Generation,
 }
 
-/// How messages are sent to a subscriber.
+/// The protocol by which messages are delivered to a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Protocol {
-    /// A POST in SNS's format.
+    /// An HTTP POST in SNS's JSON format.
     Http,
-    /// The same over TLS.
+    /// An HTTPS POST in SNS's JSON format.
     Https,
-    /// The message as the text of an email.
+    /// An email whose body is the message text.
     Email,
-    /// SNS's JSON as the text of an email.
+    /// An email whose body is the message in SNS's JSON format.
     EmailJson,
-    /// Berth's own: a readable message to the incoming webhook of a chat.
+    /// A Berth extension: a human-readable message, posted to the incoming webhook of a chat service.
     Chat,
 }
 
-/// What is encrypted of a subscription.
+/// The parts of a subscription that are stored encrypted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secrets {
-    /// Confirms the subscription.
+    /// The token that confirms the subscription.
     pub token: String,
-    /// The whole endpoint.
+    /// The full endpoint, including any password or webhook path.
     pub endpoint: String,
 }
 
-/// A change of the tables.
+/// A command that changes SNS topics or subscriptions, or sends a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a topic, or replaces it with its next generation.
@@ -103,16 +100,15 @@ pub enum Command {
     Unsubscribe(String),
     /// Puts a message into the outbox.
     Send {
-        /// The id of the message.
         id: String,
         /// The encoded [`message::Message`].
         payload: Arc<str>,
-        /// The ARNs of the subscriptions that receive it.
+        /// The ARNs of the subscriptions that receive the message.
         subscriptions: Vec<String>,
     },
 }
 
-/// The ARN of a topic.
+/// Returns the ARN of the topic `name`.
 pub fn topic_arn(scope: &Scope, name: &str) -> String {
     format!("arn:{}:sns:{}:{}:{name}", scope.partition, scope.region, scope.account)
 }
@@ -120,27 +116,27 @@ pub fn topic_arn(scope: &Scope, name: &str) -> String {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether nothing is stored.
+    /// Returns whether the region has no topics.
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
 
-    /// The topic with this ARN.
+    /// Returns the topic with this ARN.
     pub fn topic(&self, arn: &str, scope: &Scope) -> Option<&Topic> {
         self.topics.get(arn.strip_prefix(&topic_arn(scope, ""))?).map(AsRef::as_ref)
     }
 
-    /// The subscription with this ARN.
+    /// Returns the subscription with this ARN.
     pub fn subscription(&self, arn: &str) -> Option<&Subscription> {
         self.subscriptions.get(arn).map(AsRef::as_ref)
     }
 
-    /// The subscriptions of the topic with this ARN.
+    /// Returns the subscriptions of the topic with this ARN.
     pub fn subscriptions_of<'a>(
         &'a self,
         topic_arn: &str,
     ) -> impl Iterator<Item = &'a Subscription> + use<'a> {
-        // A semicolon follows the colon in ASCII.
+        // `;` follows `:` in ASCII, so the range covers exactly the keys that start with the topic ARN and a colon.
         self.subscriptions.range(format!("{topic_arn}:")..format!("{topic_arn};")).map(|(_, it)| it.as_ref())
     }
 }
@@ -148,22 +144,22 @@ impl Tables {
 // === impl Subscription ===
 
 impl Subscription {
-    /// The ARN of its topic.
+    /// Returns the ARN of the subscription's topic.
     pub fn topic_arn(&self) -> &str {
         self.arn.rsplit_once(':').map_or("", |(topic, _)| topic)
     }
 
-    /// An attribute; empty if it is not set.
+    /// Returns the value of an attribute, or an empty string if it is not set.
     pub fn attribute(&self, name: &str) -> &str {
         self.attributes.get(name).map_or("", String::as_str)
     }
 
-    /// Whether its endpoint is an HTTP URL with a password.
+    /// Returns whether the endpoint is an HTTP or HTTPS URL with a password.
     pub fn has_password(&self) -> bool {
         matches!(self.protocol, Protocol::Http | Protocol::Https) && self.endpoint.contains(":****@")
     }
 
-    /// Whether it receives messages without SNS's envelope.
+    /// Returns whether the subscriber receives raw messages, without SNS's JSON envelope.
     pub fn is_raw(&self) -> bool {
         self.attribute("RawMessageDelivery") == "true"
     }
@@ -172,13 +168,13 @@ impl Subscription {
 // === impl Protocol ===
 
 impl Protocol {
-    /// The protocol with this name.
+    /// Parses a protocol name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         let all = [Self::Http, Self::Https, Self::Email, Self::EmailJson, Self::Chat];
         all.into_iter().find(|protocol| protocol.as_str().eq_ignore_ascii_case(name))
     }
 
-    /// As the API spells it.
+    /// Returns the protocol's name in the SNS API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -193,12 +189,12 @@ impl Protocol {
 // === impl Secrets ===
 
 impl Secrets {
-    /// The text that is encrypted.
+    /// Serialises the token and the endpoint into the plaintext that is then encrypted.
     pub fn encode(&self) -> String {
         format!("{} {}", self.token, self.endpoint)
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Parses the output of [`Self::encode`].
     pub fn decode(text: &str) -> Option<Self> {
         text.split_once(' ')
             .map(|(token, endpoint)| Self { token: token.to_owned(), endpoint: endpoint.to_owned() })

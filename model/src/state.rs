@@ -1,7 +1,8 @@
-//! The state of a region, and the indexes that make looking things up cheap.
+//! The state of a region, and the indexes that make lookups cheap.
 //!
-//! Tables are persistent maps: cloning the whole state costs a handful of reference counts, which is how every
-//! applied batch can publish a [`View`] and snapshots can be written while the log goes on. Only `apply` changes it.
+//! Tables are persistent maps, so cloning the whole state only increments a few reference counts. This lets every
+//! applied batch publish a [`View`], and lets snapshots be written while the log advances. Only `apply` changes the
+//! state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,21 +49,21 @@ use index::remove_from;
 pub use installation::Installation;
 pub use listing::TaskSet;
 
-/// The whole installation at one revision. It never changes.
+/// An immutable view of the whole installation at one revision.
 pub type View = Arc<Installation>;
 
-/// One region at one revision. It never changes.
+/// An immutable view of one region at one revision.
 pub type RegionView = Arc<State>;
 
-/// The state of one region. What all regions share is in [`Installation`].
+/// The state of one region. Data that all regions share is in [`Installation`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    /// Index of the last log entry in it.
+    /// The index of the last Raft log entry applied to this state.
     pub(crate) revision: Revision,
-    /// When the cluster was last restored from a backup or recovered from one controller.
+    /// When the installation was last restored from a backup or recovered from one controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restored_at: Option<crate::core::time::Timestamp>,
-    /// What stands in ARNs.
+    /// The partition, region and account that appear in ARNs.
     pub(crate) scope: Scope,
     pub(crate) clusters: OrdMap<ClusterName, Cluster>,
     pub(crate) families: OrdMap<Family, u32>,
@@ -72,85 +73,84 @@ pub struct State {
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     #[serde(default)]
     pub(crate) capacity_providers: OrdMap<String, CapacityProvider>,
-    /// By principal, empty for the account's own, and name.
+    /// ECS account settings, keyed by principal and setting name. An empty principal holds the account-wide default.
     #[serde(default)]
     pub(crate) account_settings: OrdMap<(String, String), String>,
-    /// Tasks that are protected from scale-in, and until when.
+    /// The tasks that are protected from scale-in, and when each protection expires.
     #[serde(default)]
     pub(crate) protections: OrdMap<TaskId, Timestamp>,
-    /// By name.
+    /// Systems Manager parameters, keyed by name.
     #[serde(default)]
     pub(crate) parameters: OrdMap<String, Arc<Parameter>>,
-    /// By name.
+    /// Secrets Manager secrets, keyed by name.
     #[serde(default)]
     pub(crate) secrets: OrdMap<String, Arc<Secret>>,
-    /// By id.
+    /// Security groups, keyed by id.
     #[serde(default)]
     pub(crate) security_groups: OrdMap<String, Arc<SecurityGroup>>,
-    /// By name.
+    /// Log groups, keyed by name.
     #[serde(default)]
     pub(crate) log_groups: OrdMap<String, Arc<LogGroup>>,
     /// Resource policies of CloudWatch Logs.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) log_policies: crate::logs::Policies,
-    /// Load balancers.
+    /// The Elastic Load Balancing tables.
     #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
     pub(crate) elb: elbv2::Tables,
-    /// Names of services.
+    /// The Cloud Map (service discovery) tables.
     #[serde(default, skip_serializing_if = "servicediscovery::Tables::is_empty")]
     pub(crate) discovery: servicediscovery::Tables,
-    /// Services that grow and shrink with their load.
+    /// The Application Auto Scaling tables.
     #[serde(default, skip_serializing_if = "application_autoscaling::Tables::is_empty")]
     pub(crate) autoscaling: application_autoscaling::Tables,
-    /// Alarms.
+    /// CloudWatch alarms.
     #[serde(default, skip_serializing_if = "cloudwatch::Tables::is_empty")]
     pub(crate) cloudwatch: cloudwatch::Tables,
-    /// Deployments by CodeDeploy.
+    /// The CodeDeploy tables.
     #[serde(default, skip_serializing_if = "codedeploy::Tables::is_empty")]
     pub(crate) codedeploy: codedeploy::Tables,
-    /// Gateways.
     #[serde(default, skip_serializing_if = "gateway::Tables::is_empty")]
     pub(crate) gateways: gateway::Tables,
-    /// By id.
+    /// ACM certificates, keyed by id.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) certificates: OrdMap<String, Arc<Certificate>>,
-    /// By cluster and name.
+    /// Persistent volumes, keyed by cluster and name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
-    /// Repositories and images.
+    /// ECR repositories and images.
     #[serde(default, skip_serializing_if = "crate::ecr::Tables::is_empty")]
     pub(crate) ecr: crate::ecr::Tables,
     /// Auto Scaling groups and their machines.
     #[serde(default, skip_serializing_if = "crate::autoscaling::Tables::is_empty")]
     pub(crate) asg: crate::autoscaling::Tables,
-    /// Launch templates.
     #[serde(default, skip_serializing_if = "crate::ec2::launch_template::Tables::is_empty")]
     pub(crate) launch_templates: crate::ec2::launch_template::Tables,
     /// VPCs and their resources.
     #[serde(default, skip_serializing_if = "crate::ec2::vpc::Tables::is_empty")]
     pub(crate) vpcs: crate::ec2::vpc::Tables,
-    /// Managed daemons.
+    /// ECS managed daemons.
     #[serde(default, skip_serializing_if = "crate::ecs::daemon::Tables::is_empty")]
     pub(crate) daemons: crate::ecs::daemon::Tables,
     /// CloudFormation stacks.
     #[serde(default, skip_serializing_if = "crate::cloudformation::Tables::is_empty")]
     pub(crate) stacks: crate::cloudformation::Tables,
-    /// EventBridge and the outbox.
+    /// The EventBridge tables, and the outbox of pending deliveries.
     #[serde(default, skip_serializing_if = "crate::events::Tables::is_empty")]
     pub(crate) events: crate::events::Tables,
-    /// Schedules, and the runs of jobs.
+    /// EventBridge Scheduler schedules, and the runs of scheduled jobs.
     #[serde(default, skip_serializing_if = "crate::schedules::Tables::is_empty")]
     pub(crate) schedules: crate::schedules::Tables,
-    /// SNS topics.
+    /// SNS topics and subscriptions.
     #[serde(default, skip_serializing_if = "crate::sns::Tables::is_empty")]
     pub(crate) sns: crate::sns::Tables,
-    /// When INACTIVE things became so, for the reaper.
+    /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
+    /// them after a retention period.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,
-    /// Which region this is, unless it is the deployment's own.
+    /// The identity of this region. `None` for the installation's home region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<Region>,
-    /// Rebuilt from the tables after a snapshot is read.
+    /// Lookup indexes, rebuilt from the tables after a snapshot is read.
     #[serde(skip)]
     pub(crate) index: Index,
 }
@@ -158,99 +158,98 @@ pub struct State {
 // === impl State ===
 
 impl State {
-    /// Index of the last log entry in it.
+    /// Returns the index of the last Raft log entry applied to this state.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// What stands in ARNs.
+    /// Returns the partition, region and account that appear in ARNs.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// Auto Scaling groups and their machines.
+    /// Returns the Auto Scaling groups and their machines.
     pub fn asg(&self) -> &crate::autoscaling::Tables {
         &self.asg
     }
 
-    /// Launch templates.
     pub fn launch_templates(&self) -> &crate::ec2::launch_template::Tables {
         &self.launch_templates
     }
 
-    /// Managed daemons.
+    /// Returns the tables of ECS managed daemons.
     pub fn daemons(&self) -> &crate::ecs::daemon::Tables {
         &self.daemons
     }
 
-    /// A capacity provider that somebody made.
+    /// Returns the user-created capacity provider with this name.
     pub fn capacity_provider(&self, name: &str) -> Option<&CapacityProvider> {
         self.capacity_providers.get(name)
     }
 
-    /// Every capacity provider that somebody made, by name.
+    /// Returns all user-created capacity providers, ordered by name.
     pub fn capacity_providers(&self) -> impl Iterator<Item = &CapacityProvider> {
         self.capacity_providers.values()
     }
 
-    /// What was set for a principal, or for the account as a whole.
+    /// Returns the account setting stored for `principal`, or the account-wide one if `principal` is `None`.
     pub fn account_setting(&self, principal: Option<&str>, name: &str) -> Option<&str> {
         let key = (principal.unwrap_or_default().to_owned(), name.to_owned());
         self.account_settings.get(&key).map(String::as_str)
     }
 
-    /// Until when a task is protected from scale-in, if it is.
+    /// Returns when a task's scale-in protection expires, or `None` if it is not protected at `now`.
     pub fn protected_until(&self, id: TaskId, now: Timestamp) -> Option<Timestamp> {
         self.protections.get(&id).copied().filter(|until| now < *until)
     }
 
-    /// A cluster, whatever its status.
+    /// Returns the cluster with this name, whatever its status.
     pub fn cluster(&self, name: &ClusterName) -> Option<&Cluster> {
         self.clusters.get(name)
     }
 
-    /// A cluster that is ACTIVE.
+    /// Returns the cluster with this name if it is ACTIVE.
     pub fn active_cluster(&self, name: &ClusterName) -> Option<&Cluster> {
         self.cluster(name).filter(|cluster| cluster.status == ClusterStatus::Active)
     }
 
-    /// Every cluster, by name.
+    /// Returns all clusters, ordered by name.
     pub fn clusters(&self) -> impl Iterator<Item = &Cluster> {
         self.clusters.values()
     }
 
-    /// The highest revision a family ever had; 0 when there is no such family.
+    /// Returns the highest revision that a task definition family ever had, or 0 for an unknown family.
     pub fn last_revision(&self, family: &Family) -> u32 {
         self.families.get(family).copied().unwrap_or(0)
     }
 
-    /// A revision of a task definition.
+    /// Returns one revision of a task definition.
     pub fn task_definition(&self, key: &TaskDefinitionKey) -> Option<&Arc<TaskDefinition>> {
         self.task_definitions.get(key)
     }
 
-    /// Every revision, by family and revision.
+    /// Returns all task definitions, ordered by family and revision.
     pub fn task_definitions(&self) -> impl DoubleEndedIterator<Item = &Arc<TaskDefinition>> {
         self.task_definitions.values()
     }
 
-    /// The revisions of a family, oldest first.
+    /// Returns the revisions of a task definition family, oldest first.
     pub fn family(&self, family: &Family) -> impl DoubleEndedIterator<Item = &Arc<TaskDefinition>> {
         let key = |revision| TaskDefinitionKey { family: family.clone(), revision };
         self.task_definitions.range(key(0)..=key(u32::MAX)).map(|(_, definition)| definition)
     }
 
-    /// A service, whatever its status.
+    /// Returns the service with this key, whatever its status.
     pub fn service(&self, key: &ServiceKey) -> Option<&Arc<Service>> {
         self.services.get(key)
     }
 
-    /// Every service, by cluster and name.
+    /// Returns all services, ordered by cluster and name.
     pub fn services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.services.values()
     }
 
-    /// The services of a cluster, by name.
+    /// Returns the services of a cluster, ordered by name.
     pub fn services_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Arc<Service>> {
         let first = ServiceKey { cluster: cluster.clone(), name: ServiceName::new("") };
         self.services
@@ -259,7 +258,7 @@ impl State {
             .map(|(_, service)| service)
     }
 
-    /// The DAEMON services of a cluster that are ACTIVE, by name.
+    /// Returns the ACTIVE DAEMON services of a cluster, ordered by name.
     pub fn daemons_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Arc<Service>> {
         let first = ServiceKey { cluster: cluster.clone(), name: ServiceName::new("") };
         let keys = self.index.daemons.range(first..).take_while(move |key| key.cluster == *cluster);
@@ -267,30 +266,32 @@ impl State {
             .filter(|service| service.status == ServiceStatus::Active)
     }
 
-    /// An instance, whatever its status.
+    /// Returns the container instance with this id, whatever its status.
     pub fn instance(&self, id: InstanceId) -> Option<&Arc<ContainerInstance>> {
         self.instances.get(&id)
     }
 
-    /// The ARN of an instance, which names its own cluster; of one that is gone, the cluster of who asks.
+    /// Returns the ARN of a container instance, which includes its cluster. If the instance no longer exists, the ARN
+    /// uses the caller's cluster, `asking`.
     pub fn instance_arn(&self, id: InstanceId, asking: &ClusterName) -> String {
         let cluster = self.instance(id).map_or(asking, |instance| &instance.cluster);
         self.scope.container_instance(cluster, id)
     }
 
-    /// Every instance, by id.
+    /// Returns all container instances, ordered by id.
     pub fn instances(&self) -> impl Iterator<Item = &Arc<ContainerInstance>> {
         self.instances.values()
     }
 
-    /// The instances of a cluster, by id.
+    /// Returns the container instances of a cluster, ordered by id.
     pub fn instances_in<'a>(
         &'a self,
         cluster: &'a ClusterName,
     ) -> impl Iterator<Item = &'a Arc<ContainerInstance>> {
         let ids = self.index.instances_by_cluster.get(cluster);
         let count = ids.map_or(0, OrdSet::len);
-        // Walking the table is several times faster than looking up as many ids: worth it when most are wanted anyway.
+        // Scanning the table is several times faster per entry than lookups by id, so scan if the cluster has most of
+        // the instances.
         let walk = count * 2 > self.instances.len();
         let walked =
             walk.then(|| self.instances.values().filter(move |instance| instance.cluster == *cluster));
@@ -298,17 +299,18 @@ impl State {
         walked.into_iter().flatten().chain(looked_up)
     }
 
-    /// Things that are over, and since when.
+    /// Returns the INACTIVE or stopped resources that the reaper has not deleted yet, each with the time at which it
+    /// ended.
     pub fn ended(&self) -> impl Iterator<Item = (&Ended, Timestamp)> {
         self.ended_at.iter().map(|(what, at)| (what, *at))
     }
 
-    /// What happened, oldest first.
+    /// Returns the history of events in the region, oldest first.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &HistoryEntry> {
         self.history.iter()
     }
 
-    /// The revisions that a task or a service refers to.
+    /// Returns the task definition revisions that a service, or a task that has not stopped, refers to.
     pub fn definitions_in_use(&self) -> BTreeSet<&TaskDefinitionKey> {
         let by_tasks = self.tasks.values().filter(|task| !task.is_stopped()).map(|task| &task.definition);
         let by_services = self.services.values().flat_map(|service| &service.deployments);
@@ -353,7 +355,7 @@ impl State {
         }
     }
 
-    /// Rebuilds what is derived from the tables.
+    /// Rebuilds the indexes from the tables.
     pub(crate) fn rebuild_index(&mut self) {
         self.index = Index::default();
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();

@@ -1,3 +1,4 @@
-//! The task network as agents hear of it. It combines VPCs and security groups with load balancers and Service Connect.
+//! The task network configuration that agents receive. It combines VPCs and security groups with load balancers and
+//! Service Connect.
 
 pub mod view;

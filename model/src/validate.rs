@@ -1,12 +1,12 @@
-//! From a request to a command, or to the exception that ECS would throw. This is what each service's
-//! `validate` module builds on.
+//! The shared types of request validation, which turns a request into a command or into the exception that ECS would
+//! throw. Each service's `validate` module builds on them.
 //!
-//! Pure: a request, the view and an [`Admission`] go in, commands (for calls that change something) or references into
-//! the view (for calls that read) come out. Handlers propose the one and render the other; they decide nothing.
+//! Validation is pure. It takes a request, the view and an [`Admission`], and returns a command (for writes) or
+//! references into the view (for reads). Handlers propose the command or render the references; they decide nothing.
 //!
-//! Calls that change something give an [`Accepted`]: what the answer is about, and the command to propose. A command
-//! that carries a generation (UpdateService) or a revision (RegisterTaskDefinition) is void when somebody else was
-//! faster: on [`crate::command::Rejection::Stale`] and [`crate::command::Rejection::RevisionTaken`] the handler
+//! Writes return an [`Accepted`]: the subject of the response, and the command to propose. A command that carries a
+//! generation (UpdateService) or a revision (RegisterTaskDefinition) is rejected if a concurrent request was applied
+//! first. On [`crate::command::Rejection::Stale`] and [`crate::command::Rejection::RevisionTaken`], the handler
 //! validates the same request again on a newer view.
 
 use berth_proto::ecs::v1 as pb;
@@ -21,55 +21,56 @@ use crate::state::View;
 
 pub(crate) mod draft;
 
-/// What a request may know besides itself and the view.
+/// The context for validating a request: all inputs other than the request and the view.
 #[derive(Clone, Debug)]
 pub struct Admission {
-    /// When it came.
+    /// When the request arrived.
     pub now: Timestamp,
-    /// Where the ids of what it makes come from.
+    /// The generator of ids for the resources that the request creates.
     pub ids: Ids,
-    /// Who sent it.
+    /// The principal that sent the request.
     pub principal: String,
     /// W3C trace context of the call.
     pub traceparent: Option<String>,
-    /// Addresses that load balancers may get.
+    /// The pool of virtual IPs for load balancers.
     pub pool: Pool,
-    /// The domain of which every name leads to hosts with a proxy.
+    /// The wildcard DNS domain whose names all resolve to hosts that run a proxy.
     pub domain: String,
-    /// Whether somebody issues certificates.
+    /// Whether an ACME server is configured to issue certificates.
     pub has_issuer: bool,
-    /// What all regions share, at the revision of the view.
+    /// The state that all regions share, at the same revision as the view.
     pub installation: View,
 }
 
-/// A request that changes something was admitted: what its answer is about, and the command to propose.
+/// The result of validating a write: the subject of the response, and the command to propose.
 pub type Accepted<T> = Result<(T, Command), ApiError>;
 
-/// As [`Accepted`], for a request that may come to nothing to change.
+/// Like [`Accepted`], but the command is `None` if the request changes nothing.
 pub type Decided<T> = Result<(T, Option<Command>), ApiError>;
 
-/// A request that reads something was admitted: what was found, and a `MISSING` failure for everything that was not.
+/// The result of a describe request: the resources that were found, and a `MISSING` failure for each that was not.
 pub type Found<'a, T> = Result<(Vec<&'a T>, Vec<pb::Failure>), ApiError>;
 
-/// A request for a list was admitted: one page of it.
+/// The result of a list request: one page of items.
 pub type Listed<T> = Result<page::Page<T>, ApiError>;
 
-/// An entry of `failures`, which stands beside what could be done.
+/// Creates an entry for the `failures` list, in which ECS responses report the items that did not succeed.
 pub(crate) fn failure(arn: String, reason: impl Into<String>, detail: Option<&str>) -> pb::Failure {
     pb::Failure { arn: Some(arn), reason: Some(reason.into()), detail: detail.map(str::to_owned) }
 }
 
-/// ECS has it, and this deployment does not. Refusing it is better than leaving it out without a word.
+/// Creates the error for an ECS feature that Berth lacks. Rejecting the request is better than silently ignoring the
+/// feature.
 pub(crate) fn unsupported(what: &str) -> ApiError {
     ApiError::new(Exception::UnsupportedFeature, format!("{what} is not supported yet."))
 }
 
-/// A text that has to be there: `Cluster can not be blank.`
+/// Returns a required string field, or an error such as `Cluster can not be blank.` if it is missing or empty.
 pub(crate) fn given<'a>(what: &str, text: Option<&'a str>) -> Result<&'a str, ApiError> {
     text.filter(|text| !text.is_empty()).ok_or_else(|| ApiError::invalid(format!("{what} can not be blank.")))
 }
 
-/// Refuses a list that is empty or too long: `Tasks cannot be empty.`
+/// Rejects a list that is empty or longer than `limit`, with an error such as `Tasks cannot be empty.`
 pub(crate) fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiError> {
     if names.is_empty() {
         return Err(ApiError::invalid(format!("{what} cannot be empty.")));

@@ -18,193 +18,188 @@ pub mod obstacle;
 pub mod validate;
 pub mod view;
 
-/// The attribute of instances whose agents support persistent volumes.
+/// The capability attribute of container instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";
 
 /// A persistent volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Its cluster.
     pub cluster: ClusterName,
-    /// Unique in the cluster.
+    /// The volume name, unique within the cluster.
     pub name: String,
-    /// Where the data is on its host.
+    /// Where the volume's data is stored on its host.
     pub source: Source,
-    /// `None` after a release.
+    /// The container instance to which the volume is bound. `None` after the volume was released.
     pub host: Option<InstanceId>,
-    /// The revision since which the copy on `host` is the valid one. Agents store it with their copies.
+    /// The state revision since which the copy on `host` is the authoritative one. Agents store the epoch with their
+    /// copies.
     pub epoch: Revision,
-    /// A container has mounted it, so a missing copy is an error.
+    /// Whether a container has mounted the volume. If so, a missing copy on the host is an error.
     pub has_data: bool,
-    /// An operator chose the host, which overrides where tasks ran before the volume was persistent.
+    /// Whether an operator chose the host. That choice overrides the host on which tasks ran before the volume became
+    /// persistent.
     pub is_host_chosen: bool,
-    /// The services that have mounted it.
+    /// The services that have mounted the volume.
     pub services: BTreeSet<ServiceName>,
-    /// When it was first bound.
+    /// When the volume was first bound to a host.
     pub created_at: Timestamp,
-    /// The current operation, or the last one.
+    /// The operation in progress, or the most recent one.
     pub operation: Option<Operation>,
 }
 
-/// Where the data of a volume is on its host.
+/// The storage that holds a volume's data on its host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
     /// A local Docker volume.
     Docker(String),
     /// A directory or file of the host. Berth never deletes it.
     Path(String),
-    /// A Docker volume with a driver or options of its own. Berth neither moves nor deletes it.
+    /// A Docker volume with a custom driver or driver options. Berth neither moves nor deletes it.
     Driver(String),
 }
 
 /// A task definition's use of a persistent volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The volume.
+    /// The name of the persistent volume.
     pub name: String,
-    /// What the definition mounts.
+    /// The Docker volume or host path that the task definition mounts.
     pub source: Source,
-    /// Whether any container mounts it writable.
+    /// Whether any container mounts the volume read-write.
     pub is_writable: bool,
 }
 
 /// A task's use of a persistent volume, fixed when the task is placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// What it uses.
     pub claim: Claim,
-    /// See [`Volume::epoch`].
+    /// The volume's [`Volume::epoch`] when the task was placed.
     pub epoch: Revision,
-    /// See [`Volume::has_data`].
+    /// Whether the volume already held data when the task was placed ([`Volume::has_data`]), so that a missing copy is
+    /// an error.
     pub must_exist: bool,
 }
 
-/// Work on a volume during which no task may use it. Volumes that move together have the same id in theirs.
+/// A move, backup, restore or deletion of a volume, during which no task may use it. Volumes that move together have
+/// the same operation id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Random.
+    /// A random id that identifies the operation.
     pub id: u64,
-    /// What it does.
     pub kind: Kind,
-    /// The volume's host when it began.
+    /// The volume's host when the operation began.
     pub from: Option<InstanceId>,
-    /// The volume's host if it succeeds.
+    /// The volume's host if the operation succeeds.
     pub to: InstanceId,
-    /// The revision at which it began.
+    /// The state revision at which the operation began.
     pub epoch: Revision,
-    /// How far it is.
     pub phase: Phase,
-    /// How often the copy has begun. Each new leader begins it again.
+    /// The number of times that the copy has been started. Each new leader restarts it.
     pub attempts: u32,
-    /// How much has been copied.
     pub progress: Progress,
     /// SHA-256 of the verified archive; empty if nothing had to be copied.
     pub checksum: String,
-    /// Why it failed, or what it left behind.
+    /// The reason for a failure, or a warning about data that a successful operation left behind.
     pub message: String,
-    /// When its last step was recorded.
+    /// When the operation's last step was recorded.
     pub updated_at: Timestamp,
 }
 
-/// What an operation does.
+/// The type of a volume operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     /// Copies the volume to another instance.
     Move,
-    /// Copies it to a client.
+    /// Copies the volume to a client.
     Backup,
-    /// Replaces its content with an archive from a client.
+    /// Replaces the volume's content with an archive from a client.
     Restore,
-    /// Removes it.
+    /// Deletes the volume.
     Delete,
 }
 
-/// How far an operation is, in order.
+/// The phases of a volume operation, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
-    /// Tasks are stopping.
+    /// The tasks that use the volume are stopping.
     Stopping,
-    /// All tasks were observed to stop.
+    /// All tasks were observed to stop, and the data is being copied.
     Copying,
     /// The copy matches its checksums.
     Verified,
     /// The volume is bound to the copy, and the source is being removed.
     CleaningUp,
-    /// Done.
     Succeeded,
-    /// Given up. The volume is where it was.
+    /// The operation was abandoned. The volume stays on its original host.
     Failed,
 }
 
-/// How much of an operation's data has been copied.
+/// The progress of a volume operation's copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// So far.
     pub copied_bytes: u64,
-    /// An estimate; 0 if unknown.
+    /// The estimated total size, or 0 if unknown.
     pub total_bytes: u64,
 }
 
 /// A change to volumes of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// The cluster.
     pub cluster: ClusterName,
-    /// The volumes. All of them change, or none.
+    /// The names of the volumes. The action applies atomically to all of them.
     pub names: Vec<String>,
-    /// The change.
     pub action: Action,
 }
 
-/// What a command does.
+/// The change that a [`Command`] makes to its volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Starts an operation, and stops the tasks that use the volumes.
     Begin {
-        /// See [`Operation::id`].
+        /// The id of the new operation. See [`Operation::id`].
         id: u64,
-        /// What it does.
         kind: Kind,
-        /// The host that the request was validated against.
+        /// The volume's host when the request was validated. The command is rejected if the host has changed since.
         from: Option<InstanceId>,
-        /// See [`Operation::to`].
+        /// The volume's host if the operation succeeds.
         to: InstanceId,
     },
     /// Records a step of the operation with this id.
     Advance(u64, Step),
-    /// Binds the volume to whatever this instance has, or to none.
+    /// Releases the volume from its host. Binds it to the given instance, with whatever data exists there, or leaves it
+    /// unbound if `None`.
     Release(Option<InstanceId>),
     /// Removes the record of a released volume.
     Forget,
-    /// Binds the volume to a copy that is newer than the record.
+    /// Binds the volume to a copy that a host reports with a newer epoch than the volume's record.
     Adopt {
-        /// Who has the copy.
+        /// The container instance that has the copy.
         host: InstanceId,
-        /// Where it is there.
+        /// Where the copy is stored on `host`.
         source: Source,
-        /// Its epoch.
+        /// The epoch stored with the copy.
         epoch: Revision,
     },
 }
 
-/// A step of an operation.
+/// A step of a volume operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// The operation is still being worked on.
+    /// Records the progress of an operation that is still running.
     Heartbeat(Progress),
-    /// The copy begins.
+    /// Starts or restarts copying the data.
     Copy,
-    /// The copy has this checksum, and matches it.
+    /// Records that the copy was verified against this checksum.
     Verify(String),
-    /// The copy becomes the volume.
+    /// Binds the volume to the new copy on the target host.
     Rebind,
-    /// It succeeded, with a warning or none.
+    /// Marks the operation as succeeded, with a warning that may be empty.
     Finish(String),
-    /// It failed for this reason.
+    /// Marks the operation as failed, with the reason.
     Fail(String),
 }
 
-/// The name of the Docker volume that belongs to one task.
+/// Returns the name of a task-scoped Docker volume.
 pub fn task_volume_name(task_id: &str, volume: &str) -> String {
     let allowed = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
     format!("berth-{task_id}-{}", volume.chars().map(allowed).collect::<String>())
@@ -213,12 +208,12 @@ pub fn task_volume_name(task_id: &str, volume: &str) -> String {
 // === impl Volume ===
 
 impl Volume {
-    /// The operation in progress.
+    /// Returns the operation in progress, if any.
     pub fn active_operation(&self) -> Option<&Operation> {
         self.operation.as_ref().filter(|operation| operation.phase < Phase::Succeeded)
     }
 
-    /// Whether a copy of this epoch is newer than anything that the record knows of.
+    /// Returns whether a copy with this `epoch` is newer than both the volume and its last operation.
     pub fn is_older_than(&self, epoch: Revision) -> bool {
         self.epoch < epoch && self.operation.as_ref().is_none_or(|operation| operation.epoch < epoch)
     }
@@ -227,7 +222,7 @@ impl Volume {
 // === impl Source ===
 
 impl Source {
-    /// The source of a task definition's volume, if its data outlives the task on the host.
+    /// Returns the source of a task definition's volume, or `None` if its data does not outlive the task on the host.
     pub fn of(volume: &pb::Volume) -> Option<Self> {
         if let Some(path) =
             volume.host.as_ref().map(|host| host.source_path()).filter(|path| !path.is_empty())
@@ -241,7 +236,7 @@ impl Source {
         Some(if is_local { Self::Docker(name) } else { Self::Driver(name) })
     }
 
-    /// The source in a message between agent and controller.
+    /// Reads the source from a volume in a message between agent and controller.
     pub fn from_message(volume: &agent::PersistentVolume) -> Option<Self> {
         Some(match volume.source.clone()? {
             persistent_volume::Source::DockerVolume(name) => Self::Docker(name),
@@ -259,7 +254,7 @@ impl Source {
         }
     }
 
-    /// The volume name or the path.
+    /// Returns the Docker volume name or the host path.
     pub fn as_str(&self) -> &str {
         let (Self::Docker(text) | Self::Path(text) | Self::Driver(text)) = self;
         text
@@ -269,7 +264,7 @@ impl Source {
 // === impl Claim ===
 
 impl Claim {
-    /// A claim for the volume `name`, if the definition mounts this source.
+    /// Returns a claim on the volume `name`, or `None` if no container of `definition` mounts `source`.
     pub fn of(definition: &pb::TaskDefinition, name: &str, source: &Source) -> Option<Self> {
         let volumes = definition.volumes.iter().filter(|volume| Source::of(volume).as_ref() == Some(source));
         let mounts = volumes.flat_map(|volume| {
@@ -285,7 +280,7 @@ impl Claim {
 // === impl Attachment ===
 
 impl Attachment {
-    /// As it stands in a manifest.
+    /// Converts the attachment to its entry in an agent's manifest.
     pub fn to_message(&self, cluster: &ClusterName) -> agent::PersistentVolume {
         agent::PersistentVolume {
             cluster: cluster.to_string(),
@@ -300,7 +295,7 @@ impl Attachment {
 // === impl Kind ===
 
 impl Kind {
-    /// As a noun in a sentence.
+    /// Returns the lower-case name of the operation, for use in messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Move => "move",
@@ -314,7 +309,7 @@ impl Kind {
 // === impl Phase ===
 
 impl Phase {
-    /// As the API spells it.
+    /// Returns the phase's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Stopping => "STOPPING",

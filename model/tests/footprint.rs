@@ -1,6 +1,6 @@
-//! What a running task costs in memory.
+//! Measures the memory that a running task takes in the state.
 //!
-//! A binary of its own with one test: what is measured is the process.
+//! This test is alone in its binary, because it measures the resident memory of the whole process.
 
 use std::time::Duration;
 
@@ -17,17 +17,18 @@ const SERVICES: usize = 20;
 const TASKS_A_SERVICE: usize = 1_000;
 const INSTANCES: usize = 200;
 
-/// What a task may cost: the state's part of what a leader needs for one.
+/// The memory budget per task, in bytes. It covers only the replicated state's share of the leader's memory per task.
 const BYTES_A_TASK: usize = 1_536;
 
-/// What the process holds in memory.
+/// Returns the resident memory of this process, in bytes.
 fn resident_bytes() -> usize {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("this is Linux");
     let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).expect("a number");
     pages * 4_096
 }
 
-/// Applies a command as it comes from the log: nothing in it is shared with anything.
+/// Applies a command after encoding and decoding it, so that it shares no allocations, like a command read from the
+/// Raft log.
 fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: fixture::START, traceparent: None };
     let bytes = envelope.encode();

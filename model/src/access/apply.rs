@@ -1,4 +1,4 @@
-//! Changes of the access mode.
+//! Applies commands that change the access mode.
 
 use crate::access::{Command, LEVEL};
 use crate::apply::{APPLIED, Context};

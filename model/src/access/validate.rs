@@ -1,4 +1,4 @@
-//! DescribeAccessMode and UpdateAccessMode.
+//! Validates DescribeAccessMode and UpdateAccessMode requests.
 
 use berth_proto::admin::v1 as pb;
 
@@ -8,13 +8,13 @@ use crate::core::error::{ApiError, Exception};
 use crate::state::Installation;
 use crate::validate::Accepted;
 
-/// The mode, without the names of roles.
+/// Returns the access mode without the lists of role names.
 pub fn summary(view: &Installation) -> pb::AccessMode {
     let audited_role_count = u32::try_from(view.audited_roles().len()).unwrap_or(u32::MAX);
     pb::AccessMode { strict: view.is_strict(), audited_role_count, ..pb::AccessMode::default() }
 }
 
-/// The mode, with the names of roles.
+/// Returns the access mode, including the lists of role names.
 pub fn describe(view: &Installation) -> pb::AccessMode {
     let unrestricted =
         view.role_names().into_iter().filter(|name| view.enforced_mode(name) == Mode::Unrestricted);
@@ -25,7 +25,7 @@ pub fn describe(view: &Installation) -> pb::AccessMode {
     }
 }
 
-/// UpdateAccessMode.
+/// Validates an UpdateAccessMode request.
 pub fn update(request: &pb::UpdateAccessModeRequest, view: &Installation) -> Accepted<()> {
     let change = match (request.change(), request.roles.is_empty()) {
         (pb::AccessModeChange::Enforce, true) => access::Command::EnforceAll,

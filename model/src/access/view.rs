@@ -9,17 +9,17 @@ use crate::state::{Installation, State};
 // === impl Installation ===
 
 impl Installation {
-    /// Whether a role without a policy has no rights.
+    /// Returns whether strict mode is on, in which a role without a policy has no permissions.
     pub fn is_strict(&self) -> bool {
         self.access.is_strict
     }
 
-    /// What decides about the calls of the role with this name.
+    /// Returns how the calls of the named role are authorised.
     pub fn role_mode(&self, name: &str) -> Mode {
         if self.is_audited(name) { Mode::Audit } else { self.enforced_mode(name) }
     }
 
-    /// The same, once audit mode has ended for it.
+    /// Returns how the calls of the named role are authorised when it is not in audit mode.
     pub fn enforced_mode(&self, name: &str) -> Mode {
         let has_policies = self.role(name).is_some_and(Role::has_policies);
         if has_policies || self.access.is_strict { Mode::Enforced } else { Mode::Unrestricted }
@@ -51,7 +51,8 @@ impl Installation {
             || match self.access.audited.get(name) {
                 None => false,
                 Some(Some(id)) => role.is_some_and(|role| role.id == *id),
-                // Whoever creates the missing role and gives it a policy means that policy.
+                // The role did not exist when audit mode began. If a user has since created it with a policy, they
+                // intend that policy to be enforced.
                 Some(None) => !role.is_some_and(Role::has_policies),
             }
     }

@@ -1,4 +1,4 @@
-//! Certificates.
+//! Applies commands that change certificates and the private CA.
 
 use std::sync::Arc;
 

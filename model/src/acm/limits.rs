@@ -1,4 +1,4 @@
 //! The limits of Certificate Manager, and what happens when each is reached.
 
-/// Certificates of a region; one more is refused. Source: ACM quotas.
+/// The maximum number of certificates in a region. Creating more is rejected. Source: ACM quotas.
 pub const CERTIFICATES: usize = 2_500;

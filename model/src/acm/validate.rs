@@ -1,4 +1,4 @@
-//! Certificates: what may be asked of them. What is in one was read before it came here.
+//! Validates Certificate Manager requests. The caller parses an imported certificate before passing it to this module.
 
 use std::collections::BTreeMap;
 
@@ -16,33 +16,35 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
-/// Hosts of a certificate. Source: ACM user guide, "Quotas".
+/// The maximum number of domain names in a certificate. Source: ACM user guide, "Quotas".
 const NAMES: usize = 10;
-/// The keys that requested certificates get, and what is said of their options.
+/// The key algorithm of every requested certificate. AWS's default, `AWS_KEY_ALGORITHM`, is also accepted in requests
+/// but only echoed.
 const KEY_ALGORITHM: &str = "EC_prime256v1";
 const AWS_KEY_ALGORITHM: &str = "RSA_2048";
 const NOT_EXPORTABLE: &str = "DISABLED";
 const LOGGED: &str = "ENABLED";
 
-/// Source: ACM API, `ListCertificates.MaxItems`.
+/// The maximum page size. Source: ACM API, `ListCertificates.MaxItems`.
 const MOST_PER_PAGE: i32 = 1_000;
 
-/// What somebody brings.
+/// A certificate to import, already parsed and with its private key sealed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Brought {
-    /// The id that a new one gets, and that the key is sealed for.
+    /// The certificate's id, which is part of the encryption context of its sealed key.
     pub id: String,
-    /// What is in it.
+    /// The details parsed from the certificate.
     pub spec: pb::CertificateDetail,
-    /// As PEM.
+    /// The certificate in PEM format.
     pub body_pem: String,
-    /// Those above it, as PEM.
+    /// The chain of CA certificates, in PEM format.
     pub chain_pem: String,
-    /// Its private key, sealed.
+    /// The private key, encrypted with the installation's sealing key.
     pub sealed_key: Vec<u8>,
 }
 
-/// ImportCertificate: its ARN. With the ARN of one that is there it takes its place.
+/// Validates ImportCertificate and returns the certificate's ARN. If the request names an existing certificate, that
+/// certificate is replaced.
 pub fn import(
     request: &pb::ImportCertificateRequest,
     brought: &Brought,
@@ -81,7 +83,8 @@ pub fn import(
     Ok((arn, put(certificate)))
 }
 
-/// RequestCertificate: its ARN. The same call with the same token again gives the same one.
+/// Validates RequestCertificate and returns the certificate's ARN. A repeated request with the same idempotency token
+/// returns the existing certificate.
 pub fn request(
     request: &pb::RequestCertificateRequest,
     id: &str,
@@ -146,7 +149,7 @@ pub fn request(
     Ok((arn(&certificate.id, view.scope()), Some(put(certificate))))
 }
 
-/// The hosts that a certificate is requested for, each once.
+/// Validates the domain names of a certificate request, and returns them in lower case without duplicates.
 fn names(request: &pb::RequestCertificateRequest, allows_wildcards: bool) -> Result<Vec<String>, ApiError> {
     let refuse = |text: String| Err(ApiError::new(Exception::Validation, text));
     let mut names: Vec<String> = Vec::new();
@@ -191,7 +194,7 @@ fn put(certificate: Certificate) -> Command {
     Command::Acm(acm::Command::Put(Box::new(certificate)))
 }
 
-/// The certificate of an ARN.
+/// Returns the certificate with this ARN, or a `ResourceNotFound` error.
 pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a Certificate, ApiError> {
     view.certificate(arn).ok_or_else(|| {
         let text = format!("Could not find certificate {arn}.");
@@ -199,7 +202,7 @@ pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a Certificate, ApiError>
     })
 }
 
-/// DescribeCertificate.
+/// Returns the certificate details for DescribeCertificate.
 pub fn describe(
     request: &pb::DescribeCertificateRequest,
     view: &State,
@@ -208,7 +211,8 @@ pub fn describe(
     find(request.certificate_arn(), view).map(|found| shown(found, view, now))
 }
 
-/// How the names of a requested certificate are proven. Each has to lead to a host with a proxy, which the record says for clients that make it.
+/// Returns the validation status and DNS record for each domain name of a requested certificate. ACME validation only
+/// needs each name to resolve to a proxy host; the record is for clients that expect to create one.
 fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValidation> {
     let status = match certificate.is_issued() {
         true => "SUCCESS",
@@ -225,7 +229,8 @@ fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValid
     asked.flat_map(|request| request.names.iter().map(move |name| (request, name))).map(one).collect()
 }
 
-/// A token record is the same for a name and its wildcard, and for every certificate, as on AWS. Nothing reads it.
+/// Returns the DNS validation record for a domain name. As on AWS, a `_TOKEN` record is the same for a name and its
+/// wildcard, and for every certificate. Berth never looks the record up.
 fn validation_record(request: &acm::Request, name: &str) -> pb::ResourceRecord {
     let host = name.strip_prefix("*.").unwrap_or(name);
     let token = format!("_{:032x}", fnv128(host.as_bytes()));
@@ -269,7 +274,7 @@ fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::Certifi
     }
 }
 
-/// ListCertificates.
+/// Returns a page of certificate summaries for ListCertificates.
 pub fn list(
     request: &pb::ListCertificatesRequest,
     view: &State,
@@ -317,7 +322,7 @@ pub fn list(
     Ok(Page { items: items.into_iter().map(summary).collect(), next_token })
 }
 
-/// DeleteCertificate.
+/// Validates DeleteCertificate. A certificate that a listener uses cannot be deleted.
 pub fn delete(request: &pb::DeleteCertificateRequest, view: &State) -> Accepted<()> {
     let arn = request.certificate_arn();
     let certificate = find(arn, view)?;
@@ -327,7 +332,8 @@ pub fn delete(request: &pb::DeleteCertificateRequest, view: &State) -> Accepted<
     Ok(((), Command::Acm(acm::Command::Delete(certificate.id.clone()))))
 }
 
-/// AddTagsToCertificate and RemoveTagsFromCertificate. A tag to remove with a value goes only if it has that one.
+/// Validates AddTagsToCertificate and RemoveTagsFromCertificate. If a tag to remove has a value, it is removed only if
+/// the stored value matches.
 pub fn change_tags(arn: &str, add: &[pb::Tag], remove: &[pb::Tag], view: &State) -> Accepted<()> {
     let certificate = find(arn, view)?;
     let mut tags: BTreeMap<String, String> = certificate.tags.clone();

@@ -6,7 +6,7 @@ use crate::state::{Installation, State};
 // === impl Installation ===
 
 impl Installation {
-    /// The private CA, once it has issued a certificate.
+    /// Returns the private CA, or `None` until it is created for its first certificate.
     pub fn private_ca(&self) -> Option<&super::PrivateCa> {
         self.private_ca.as_ref()
     }
@@ -15,19 +15,19 @@ impl Installation {
 // === impl State ===
 
 impl State {
-    /// Every certificate, by id.
+    /// Returns all certificates, ordered by id.
     pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
         self.certificates.values().map(AsRef::as_ref)
     }
 
-    /// The certificate of an ARN.
+    /// Returns the certificate with this ARN.
     pub fn certificate(&self, arn: &str) -> Option<&Certificate> {
         let id = arn.rsplit('/').next()?;
         let found = self.certificates.get(id).map(AsRef::as_ref);
         found.filter(|found| super::arn(&found.id, &self.scope) == arn)
     }
 
-    /// The load balancers of which a listener has a certificate.
+    /// Returns the load balancers that have a listener using the certificate with this ARN.
     pub fn certificate_users<'a>(
         &'a self,
         arn: &'a str,

@@ -1,4 +1,4 @@
-//! Services that grow and shrink with their load.
+//! Applies Application Auto Scaling commands to the state.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// Void unless its generation is the next.
+/// Stores a scalable target. Rejects it as stale unless its generation is one more than the stored generation.
 fn put_target(context: &mut Context<'_>, target: &Target) -> Reply {
     let targets = &mut context.state.autoscaling.targets;
     let current = targets.get(&target.service).map_or(0, |known| known.generation);
@@ -62,7 +62,8 @@ fn record(context: &mut Context<'_>, key: &ServiceKey, activity: &Activity) {
     }
 }
 
-/// An action whose target was changed meanwhile is looked at again.
+/// Runs a scheduled action. If the scalable target changed after planning, the command is rejected as stale and the
+/// planner tries again.
 fn fire(context: &mut Context<'_>, firing: &Firing) -> Reply {
     let target = context.state.autoscaling.targets.get(&firing.service);
     let mut target =

@@ -1,7 +1,8 @@
-//! The load of a service by metrics that people send, or compute from others.
+//! Target tracking on custom metrics, which users publish to CloudWatch or compute with metric math.
 //!
-//! They are known by the minute, so it takes three minutes to find too few tasks and fifteen to find too many, as with the alarms that stand
-//! for such a policy. A figure of before the last change says nothing of the count since, and is left out.
+//! These metrics have one data point per minute, so it takes three minutes to detect too few tasks and fifteen to
+//! detect too many, as with the alarms that represent such a policy. Data points from before the last scaling activity
+//! do not reflect the current task count, and are ignored.
 
 use std::time::Duration;
 
@@ -15,14 +16,16 @@ use crate::cloudwatch::query::{self, Range};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// Minutes in a row after which there are too few tasks, and too many. Source: ECS developer guide, on the alarms of such policies.
+/// The number of consecutive minutes above the target that trigger a scale-out. Source: ECS developer guide, on the
+/// alarms of target tracking policies.
 pub const HIGH: u32 = 3;
-/// As above.
+/// The number of consecutive minutes below the target that trigger a scale-in. Source: as for [`HIGH`].
 pub const LOW: u32 = 15;
-/// Figures of a minute are there so soon after it.
+/// How long after the end of a minute its data points are assumed to have arrived.
 const LATE: Duration = Duration::from_secs(10);
 
-/// What a policy wants, and at what its metric is: for people.
+/// Evaluates a target tracking policy on a custom metric. Returns the policy's vote, and the metric's recent average
+/// for display.
 pub fn judge(
     tracking: &Tracking,
     queries: &[Wire<watch::MetricDataQuery>],
@@ -37,7 +40,7 @@ pub fn judge(
     let (Some(series), Some(sample)) = (series, situation.samples.last()) else {
         return (Vote::Unknown, 0.0);
     };
-    // The newest first.
+    // The minutes to evaluate, newest first.
     let minutes = (1..=LOW + MORE).map(|ago| until.minus(RESOLUTION * ago));
     let figures: Vec<Option<f64>> =
         minutes.map(|minute| series.get(&minute).copied().filter(|_| minute >= begin)).collect();
@@ -49,7 +52,7 @@ pub fn judge(
     let known: Vec<f64> = figures.iter().copied().flatten().collect();
     let lately = &known[..known.len().min(usize::try_from(HIGH).unwrap_or(usize::MAX))];
     let value = lately.iter().sum::<f64>() / f64::from(u32::try_from(lately.len()).unwrap_or(1).max(1));
-    // Without tasks it matters that there is something to do, and not how much.
+    // Treat a service without tasks as having one, so that there is a scale-out whenever there is work.
     let needed = |value: f64| f64::from(sample.ready.max(1)) * value / tracking.target;
     let highest = known.iter().copied().fold(0.0, f64::max);
     let vote = if known.is_empty() {
@@ -75,7 +78,7 @@ mod tests {
     use crate::cloudwatch::metric::{Metric as Watched, Point, Stats};
     use crate::fixture::START;
 
-    /// A figure for each of the last minutes, the newest last.
+    /// A metric source with one data point for each of the last few minutes, newest last.
     struct Minutes(Vec<f64>, Timestamp);
 
     impl Source for Minutes {
@@ -127,10 +130,10 @@ mod tests {
         };
         let none = f64::NAN;
         let rows = [
-            // Two minutes are not enough, three are.
+            // Two minutes above the target do not trigger a scale-out, but three do.
             (vec![50.0, 50.0, 90.0, 90.0], None, Vote::Stay),
             (vec![50.0, 90.0, 90.0, 90.0], None, Vote::Out(6)),
-            // What was before the last change is left out.
+            // Data points from before the last scaling activity are ignored.
             (vec![90.0, 90.0, 90.0, 90.0], Some(2), Vote::Stay),
             (vec![90.0, 90.0, 90.0, 90.0], Some(6), Vote::Out(6)),
             (vec![90.0, none, none, none, none, none, none], None, Vote::Stay),

@@ -1,17 +1,17 @@
 //! The limits of Application Auto Scaling, and what happens when each is reached.
 
-/// What became of a service that scales by itself; older ones are forgotten.
+/// The number of scaling activities retained per service. Older activities are deleted.
 pub const ACTIVITIES_PER_SERVICE: usize = 200;
 
-/// Services that scale by themselves, policies of one, scheduled actions of one, and steps of a policy; one more is refused. Source: Application
-/// Auto Scaling user guide, "Quotas".
+/// The maximum number of scalable targets in a region. Registering more is rejected. Source for this and the following
+/// limits: Application Auto Scaling user guide, "Quotas".
 pub const SCALABLE_TARGETS: usize = 3_000;
 
-/// See [`SCALABLE_TARGETS`].
+/// The maximum number of scaling policies per scalable target. Creating more is rejected.
 pub const POLICIES_PER_TARGET: usize = 50;
 
-/// See [`SCALABLE_TARGETS`].
+/// The maximum number of scheduled actions per scalable target. Creating more is rejected.
 pub const SCHEDULED_ACTIONS_PER_TARGET: usize = 200;
 
-/// See [`SCALABLE_TARGETS`].
+/// The maximum number of step adjustments per policy. A policy with more is rejected.
 pub const STEPS_PER_POLICY: usize = 20;

@@ -1,6 +1,6 @@
-//! Gives services the count that their load, or the clock, asks for.
+//! Plans the desired count of a service from its target tracking policies and scheduled actions.
 //!
-//! What the load is comes from outside the log: where nobody has told it yet, nothing changes.
+//! Load samples come from outside the Raft log. Until they have been reported, policies change nothing.
 
 use crate::application_autoscaling::sample::Sample;
 use crate::application_autoscaling::target_tracking::{Outcome, Situation, Vote, agree};
@@ -18,7 +18,8 @@ use crate::ecs::service::{Rollout, Service, ServiceStatus};
 use crate::plan::Plan;
 use crate::state::State;
 
-/// Plans for a service. `samples` are those of the last minutes, oldest first, and `source` knows what people sent.
+/// Plans the scaling of one service. `samples` holds its load over the last few minutes, oldest first, and `source`
+/// provides custom metrics.
 pub fn plan(
     view: &State,
     key: &ServiceKey,
@@ -43,12 +44,12 @@ pub fn plan(
     plan
 }
 
-/// When an action is carried out next. Times that passed while nobody could are one.
+/// Returns when a scheduled action is next due. Runs that were missed during an outage are merged into one.
 fn next(action: &ScheduledAction) -> Option<Timestamp> {
     let schedule = Schedule::parse(&action.schedule, &action.timezone).ok()?;
     let origin = action.start.unwrap_or(action.created_at);
     let next = match (action.fired_at, action.start) {
-        // It begins with its start.
+        // The first run is at the action's start time.
         (None, Some(start)) if start > action.created_at => Some(start),
         (last, _) => schedule.next(last.unwrap_or(action.created_at), origin),
     };
@@ -65,7 +66,7 @@ struct Scaler<'a> {
 // === impl Scaler ===
 
 impl Scaler<'_> {
-    /// What policies that keep a metric near a value come to.
+    /// Evaluates the service's target tracking policies, and returns the resulting scaling decision, if any.
     fn follow(&self, (samples, source): (&[Sample], &dyn Source), ids: &mut Ids) -> Option<Scaling> {
         let tracked = self.target.policies.iter().filter_map(|(name, policy)| match &policy.rule {
             Rule::Track(tracking) => Some((name, policy, tracking)),
@@ -111,7 +112,8 @@ impl Scaler<'_> {
         (!newest.is_some_and(is_known)).then(|| self.scaling(activity))
     }
 
-    /// A vote, unless something is in the way of it.
+    /// Returns the vote, or `Vote::Stay` if scaling in that direction is suspended. A deployment in progress also
+    /// blocks scale-in.
     fn allowed(&self, vote: Vote) -> Vote {
         let is_deploying = self.service.deployments.len() > 1
             || self.service.primary().is_some_and(|primary| primary.rollout == Rollout::InProgress);
@@ -147,7 +149,7 @@ impl Scaler<'_> {
     }
 }
 
-/// What a policy saw.
+/// Describes the inputs of a target tracking decision, for the scaling activity.
 fn told(tracking: &Tracking, (vote, value): (Vote, f64), ready: u32) -> String {
     let (metric, target) = (&tracking.metric, tracking.target);
     let wanted = match vote {

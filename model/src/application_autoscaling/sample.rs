@@ -1,4 +1,4 @@
-//! How busy a service is at one moment, summed up over its tasks.
+//! The load of a service at one moment, summed over its tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,54 +6,52 @@ use std::sync::Arc;
 use super::Metric;
 use crate::core::time::Timestamp;
 
-/// What a task used lately.
+/// The recent CPU and memory usage of a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Use {
-    /// 1024 are one core.
+    /// 1024 CPU units are one core.
     pub cpu_units: f64,
-    /// In MiB.
     pub memory_mib: f64,
 }
 
-/// A service at one moment.
+/// The load of a service at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// When.
     pub at: Timestamp,
-    /// How many of its tasks run and are past their start.
+    /// The number of tasks that are running and have finished warming up.
     pub ready: u32,
-    /// Of the CPU that those reserve.
+    /// The CPU reservation and usage of the ready tasks.
     pub cpu: Load,
-    /// Of the memory that those reserve.
+    /// The memory reservation and usage of the ready tasks.
     pub memory: Load,
-    /// How many requests a minute come to each of its target groups, by ARN.
+    /// The requests per minute to each of the service's target groups, by target group ARN.
     pub requests: BTreeMap<Arc<str>, f64>,
 }
 
-/// How much of something is reserved, and used.
+/// The reserved and used amounts of one resource, summed over tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// By tasks that say what they use.
+    /// The amount reserved by the tasks that have reported their usage.
     pub reserved: f64,
-    /// What they use.
+    /// The total usage that the tasks have reported.
     pub used: f64,
-    /// Reserved by tasks of which nobody knows what they use.
+    /// The amount reserved by the tasks that have not reported their usage.
     pub unheard: f64,
 }
 
-/// Between what a figure is, as some tasks may not have been heard.
+/// The range in which a metric's true value lies, given that some tasks may not have reported their usage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Span {
-    /// If those use nothing.
+    /// The value if the tasks without a report use nothing.
     pub least: f64,
-    /// If those use all that they reserve.
+    /// The value if the tasks without a report use their whole reservation.
     pub most: f64,
 }
 
 // === impl Sample ===
 
 impl Sample {
-    /// What a policy measures; none where that cannot be told.
+    /// Returns the value of a policy's metric in this sample, or `None` if the sample has no data for it.
     pub fn of(&self, metric: &Metric) -> Option<Span> {
         match metric {
             Metric::Custom { .. } => None,
@@ -70,7 +68,8 @@ impl Sample {
 // === impl Load ===
 
 impl Load {
-    /// None where nothing is reserved, or nobody was heard.
+    /// Returns usage as a percentage of the reservation, or `None` if nothing is reserved or no task has reported its
+    /// usage.
     pub fn percent(self) -> Option<Span> {
         let all = self.reserved + self.unheard;
         let percent = |used: f64| 100.0 * used / all;

@@ -1,4 +1,4 @@
-//! How far an alarm has a policy go.
+//! Step scaling: computes a new capacity from how far an alarm's metric is from its threshold.
 
 use std::time::Duration;
 
@@ -6,85 +6,75 @@ use serde::{Deserialize, Serialize};
 
 use crate::cloudwatch::{Alarm, Subject};
 
-/// What a policy does when an alarm asks it to.
+/// The parameters of a step scaling policy, which an alarm triggers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Steps {
-    /// What a step's number means.
+    /// How each step's `adjustment` is interpreted.
     pub adjustment: Adjustment,
-    /// One for each interval, in their order. They have no gaps and do not overlap.
+    /// The steps, sorted by interval. The intervals have no gaps and do not overlap.
     pub steps: Vec<Step>,
-    /// The fewest tasks that a percentage changes.
+    /// The minimum number of tasks that a percentage adjustment adds or removes (`MinAdjustmentMagnitude`).
     pub least: u32,
-    /// How long what was done counts as what is being done.
+    /// How long the policy's previous adjustment counts towards its next one.
     pub cooldown: Duration,
-    /// Which of the newest figures of the alarm count.
+    /// How the alarm's latest data points are combined into one value.
     pub aggregation: Aggregation,
 }
 
-/// What a step's number means. Source: Application Auto Scaling API, `AdjustmentType`.
+/// How a step's adjustment value is interpreted. Source: Application Auto Scaling API, `AdjustmentType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Adjustment {
-    /// So many tasks more.
+    /// Adds this number of tasks, or removes them if it is negative.
     Change,
-    /// So many percent more.
+    /// Changes the task count by this percentage.
     Percent,
-    /// This count.
+    /// Sets the task count to this value.
     Exact,
 }
 
-/// Which figure an alarm's metric is taken for.
+/// How an alarm's latest data points are combined into the value that selects a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aggregation {
-    /// Their mean.
     #[default]
     Average,
-    /// The lowest.
     Minimum,
-    /// The highest.
     Maximum,
 }
 
-/// What is done while a metric is so far from the threshold of its alarm.
+/// A step adjustment: the scaling to apply while the metric's distance from the alarm threshold lies in an interval.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// From here on; none: from as low as it may be.
+    /// The interval's lower bound, relative to the alarm threshold. `None` means negative infinity.
     pub lower: Option<f64>,
-    /// Up to here; none: up to as high as it may be.
+    /// The interval's upper bound, relative to the alarm threshold. `None` means positive infinity.
     pub upper: Option<f64>,
-    /// How far.
+    /// The amount to scale by, interpreted according to the policy's [`Adjustment`].
     pub adjustment: i32,
 }
 
-/// Why steps make no sense.
+/// The reason why a list of step adjustments is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
-    /// There is none.
     #[error("at least one step adjustment is required")]
     None,
-    /// Neither bound of one among several.
     #[error("a step adjustment without bounds must be the only one")]
     Unbounded,
-    /// One ends before it begins.
     #[error("the lower bound of a step adjustment must be less than its upper bound")]
     Reversed,
-    /// Two are open at the same end.
     #[error("at most one step adjustment can have no lower bound, and at most one no upper bound")]
     OpenTwice,
-    /// Two are for the same values.
     #[error("the intervals of step adjustments can not overlap")]
     Overlap,
-    /// None is for some values.
     #[error("there can not be a gap between the intervals of step adjustments")]
     Gap,
-    /// It begins below the threshold and does not go on.
     #[error("a negative lower bound requires a step adjustment without a lower bound")]
     NoLowest,
-    /// It ends above the threshold and does not go on.
     #[error("a positive upper bound requires a step adjustment without an upper bound")]
     NoHighest,
 }
 
-/// Puts steps into their order, if every value has one. Source: ECS developer guide, "Step adjustments for step scaling".
+/// Sorts step adjustments by interval, and checks that the intervals have no gaps or overlaps. Source: ECS developer
+/// guide, "Step adjustments for step scaling".
 pub fn order(mut steps: Vec<Step>) -> Result<Vec<Step>, Mistake> {
     if steps.is_empty() {
         return Err(Mistake::None);
@@ -124,7 +114,8 @@ pub fn order(mut steps: Vec<Step>) -> Result<Vec<Step>, Mistake> {
 // === impl Steps ===
 
 impl Steps {
-    /// How many tasks there are to be, of so many, while the metric is so far above the threshold of its alarm, or below it.
+    /// Returns the new task count, given the current `capacity` and the metric's signed `distance` from the alarm
+    /// threshold.
     pub fn apply(&self, capacity: u32, distance: f64) -> u32 {
         let Some(step) = self.steps.iter().find(|step| step.holds(distance)) else { return capacity };
         let adjustment = i64::from(step.adjustment);
@@ -142,7 +133,7 @@ impl Steps {
         self.steps.iter().any(|step| step.holds(distance))
     }
 
-    /// How far the newest data points of an alarm are from its threshold.
+    /// Returns the signed distance of the alarm's latest data points, once aggregated, from its threshold.
     pub fn distance(&self, alarm: &Alarm) -> Option<f64> {
         let Subject::Figures(watch) = &alarm.subject else { return None };
         let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
@@ -157,7 +148,8 @@ impl Steps {
         Some(value - watch.threshold)
     }
 
-    /// A number of tasks, of hundredths of them: what is less than one is one, and the rest is cut.
+    /// Converts a change in hundredths of a task to whole tasks, rounding towards zero. A non-zero change is at least
+    /// one task, and at least `self.least`.
     fn share(&self, hundredths: i64) -> i64 {
         let whole = (hundredths / 100).abs().max(i64::from(hundredths != 0)).max(i64::from(self.least));
         if hundredths == 0 { 0 } else { whole * hundredths.signum() }
@@ -167,7 +159,8 @@ impl Steps {
 // === impl Step ===
 
 impl Step {
-    /// Above the threshold the lower bound belongs to an interval, below it the upper one does.
+    /// Returns whether the step's interval contains `distance`. At or above the threshold the lower bound is inclusive;
+    /// below it the upper bound is.
     fn holds(&self, distance: f64) -> bool {
         let (lower, upper) = (self.lower.unwrap_or(f64::NEG_INFINITY), self.upper.unwrap_or(f64::INFINITY));
         if distance >= 0.0 {
@@ -201,7 +194,7 @@ mod tests {
     fn steps_go_as_far_as_the_guide_says() {
         let out = steps(Adjustment::Percent, &[(0.0, 10.0, 0), (10.0, 20.0, 10), (20.0, ABOVE, 30)]);
         let back = steps(Adjustment::Percent, &[(-10.0, 0.0, 0), (-20.0, -10.0, -10), (BELOW, -20.0, -30)]);
-        // steps, capacity, metric, expected
+        // Each row: the policy, the current capacity, the metric value, the expected capacity.
         let rows = [
             (&out, 10, 59.9, 10),
             (&out, 10, 60.0, 11),
@@ -221,7 +214,7 @@ mod tests {
         assert_eq!(all(Adjustment::Change, 5).apply(3, 1.0), 8);
         assert_eq!(all(Adjustment::Change, -5).apply(3, 1.0), 0);
         assert_eq!(Steps { least: 2, ..all(Adjustment::Percent, 25) }.apply(4, 1.0), 6);
-        // hundredths, tasks
+        // Each row: the change in hundredths of a task, and the expected change in tasks.
         for (hundredths, expected) in [(1_270, 12), (67, 1), (-58, -1), (-667, -6), (0, 0)] {
             assert_eq!(all(Adjustment::Percent, 0).share(hundredths), expected, "{hundredths}");
         }

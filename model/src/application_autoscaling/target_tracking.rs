@@ -1,8 +1,9 @@
-//! How many tasks keep a metric near a value.
+//! Target tracking: computes the number of tasks that holds a metric near its target value.
 //!
-//! More tasks are asked for as soon as the metric is clearly too high for a few seconds; fewer only once the highest count that was needed
-//! within five minutes is lower. So one peak in that time keeps the count, and noise changes nothing. A new leader has no samples and takes
-//! no task away before it has five minutes of them.
+//! A policy scales out as soon as the metric is clearly too high for a few seconds. It scales in only when the highest
+//! count needed in the last five minutes is below the desired count. So one peak in that window prevents scale-in, and
+//! noise changes nothing. A new leader has no samples, and does not scale in until it has collected five minutes of
+//! them.
 
 use std::time::Duration;
 
@@ -10,80 +11,85 @@ use super::sample::{Sample, Span};
 use super::{Activity, Bounds, Metric, Tracking};
 use crate::core::time::Timestamp;
 
-/// How often a sample is taken.
+/// The interval between load samples.
 pub const PERIOD: Duration = Duration::from_millis(2_500);
-/// How long samples matter.
+/// The length of the sample history that policies evaluate.
 pub const WINDOW: Duration = Duration::from_secs(300);
-/// How long clearly more tasks are needed before that counts, and how long a few more.
+/// How long the metric must be clearly above its target before a scale-out. `SLOW_RISE` applies when it is only
+/// slightly above.
 const RISE: Duration = Duration::from_secs(10);
 const SLOW_RISE: Duration = Duration::from_secs(180);
-/// What part of the count is clearly more. Source: the tolerance of Kubernetes' autoscaler.
+/// The ratio of needed to desired tasks above which a service is clearly overloaded. Source: the tolerance of
+/// Kubernetes' autoscaler.
 const CLEARLY: f64 = 1.1;
 const SLIGHTLY: f64 = 1.01;
-/// Below this part of its value a metric is too low. Source: ECS developer guide, "Target tracking scaling policies".
+/// A policy scales in only while the metric is below this fraction of its target. Source: ECS developer guide, "Target
+/// tracking scaling policies".
 pub(super) const DEAD_BAND: f64 = 0.9;
-/// Within this time a count at most doubles, or grows by four.
+/// The minimum interval between scale-outs. Each scale-out at most doubles the count or adds `LEAP` tasks, whichever is
+/// more.
 const LEAP_PERIOD: Duration = Duration::from_secs(15);
 const LEAP: u32 = 4;
-/// Samples that are older say nothing of now.
+/// If the newest sample is older than this, the current load is treated as unknown.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// What one policy wants.
+/// The scaling decision of one policy, before it is combined with those of the service's other policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Vote {
-    /// More tasks.
+    /// Scale out to this count.
     Out(u32),
-    /// Fewer.
+    /// Scale in to this count.
     In(u32),
-    /// As many as there are.
+    /// Leave the desired count unchanged.
     Stay,
-    /// It cannot tell.
+    /// The policy does not have enough data to decide.
     Unknown,
 }
 
-/// What all policies of a service come to.
+/// The combined decision of all target tracking policies of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Another count, and which policy it is of.
+    /// Scale to this count. The second field is the index of the deciding policy.
     To(u32, usize),
-    /// More tasks were wanted than there may be.
+    /// The policy with this index wanted to scale out, but the service is at its maximum count.
     AtMaximum(usize),
-    /// Nothing changes.
+    /// Leave the desired count unchanged.
     Stay,
 }
 
-/// What a policy looks at.
+/// The inputs for evaluating a target tracking policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
     /// The samples of the last [`WINDOW`], oldest first.
     pub samples: &'a [Sample],
-    /// How many tasks the service is to have.
+    /// The service's current desired count.
     pub desired: u32,
-    /// The last change to more tasks.
+    /// The last scale-out activity.
     pub last_out: Option<&'a Activity>,
-    /// The last change to fewer tasks.
+    /// The last scale-in activity.
     pub last_in: Option<&'a Activity>,
-    /// The time.
     pub now: Timestamp,
 }
 
-/// What was needed at a moment.
+/// The load and the needed task count, derived from one sample.
 #[derive(Clone, Copy)]
 struct Point {
     at: Timestamp,
-    /// Which part of its value the metric had, at the most.
+    /// The upper estimate of the metric, as a fraction of its target value.
     part: f64,
-    /// How many tasks bring the metric to its value. It stays the same while tasks come and go under the same load.
+    /// The number of tasks that would bring the metric to its target. Under constant load, it does not change as tasks
+    /// start and stop.
     needed: Span,
 }
 
-/// As many tasks as are needed. What is whole but for a rounding error is whole.
+/// Rounds a needed task count up to a whole number, ignoring floating-point error.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is clamped")]
 pub(super) fn count(needed: f64) -> u32 {
     (needed - 1e-9).ceil().clamp(0.0, f64::from(u32::MAX)) as u32
 }
 
-/// What all policies come to. Any may add tasks; to take some away, all that ever do have to agree.
+/// Combines the votes of all policies, each paired with its `only_out` flag. Any policy can scale out, but scaling in
+/// requires every policy that allows scale-in to agree.
 pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
     let outs = votes.iter().enumerate().filter_map(|(at, (vote, _))| match vote {
         Vote::Out(count) => Some((*count, at)),
@@ -110,7 +116,7 @@ pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
 // === impl Tracking ===
 
 impl Tracking {
-    /// What the policy wants, and at what the metric is: for people.
+    /// Evaluates the policy. Returns its vote, and the metric's recent average for display.
     pub fn judge(&self, situation: &Situation<'_>) -> (Vote, f64) {
         let points: Vec<Point> = situation.samples.iter().filter_map(|sample| self.point(sample)).collect();
         let newest = points.last().filter(|newest| situation.now.since(newest.at) <= FRESH);
@@ -125,31 +131,31 @@ impl Tracking {
 
     fn point(&self, sample: &Sample) -> Option<Point> {
         let span = sample.of(&self.metric)?;
-        // Without tasks it matters that somebody asks, and not how often.
+        // Treat a service without tasks as having one, so that there is a scale-out whenever there are requests.
         let needed = |value: f64| f64::from(sample.ready.max(1)) * value / self.target;
         let needed = Span { least: needed(span.least), most: needed(span.most) };
         Some(Point { at: sample.at, part: span.most / self.target, needed })
     }
 
-    /// More tasks, unless some were added just now.
+    /// Votes to scale out towards `needed` tasks, unless a recent scale-out prevents it.
     pub(super) fn rise(&self, needed: f64, situation: &Situation<'_>) -> Vote {
         let most = situation.desired.saturating_mul(2).max(situation.desired.saturating_add(LEAP));
         let count = count(needed);
         let last = situation.last_out.map(|last| (situation.now.since(last.at), last.to));
         match last {
             Some((ago, _)) if ago < LEAP_PERIOD => Vote::Stay,
-            // A higher count than that of the change before is needed at once.
+            // During the cooldown, scale out only if more tasks are needed than the previous scale-out set.
             Some((ago, to)) if ago < self.out_cooldown && count <= to => Vote::Stay,
             _ => Vote::Out(count.min(most)),
         }
     }
 
-    /// Whether tasks were taken away just now.
+    /// Returns whether the scale-in cooldown is still running.
     pub(super) fn is_held(&self, situation: &Situation<'_>) -> bool {
         situation.last_in.is_some_and(|last| situation.now.since(last.at) < self.in_cooldown)
     }
 
-    /// Fewer tasks, if those were enough all the time.
+    /// Votes to scale in if fewer tasks would have been enough throughout the sample window.
     fn fall(&self, points: &[Point], newest: &Point, situation: &Situation<'_>) -> Vote {
         let is_whole = points.first().is_some_and(|first| newest.at.since(first.at) + FRESH >= WINDOW);
         if !is_whole {
@@ -160,7 +166,7 @@ impl Tracking {
         let needed = needed.fold(0.0, f64::max);
         let is_low = mean(lately(points.len() - 1), |point| point.part) < DEAD_BAND;
         let fewest = match self.metric {
-            // Nobody would see that there is something to do again.
+            // Never scale to zero: without tasks, CPU and memory metrics could not show that the load has returned.
             Metric::Cpu | Metric::Memory => 1,
             Metric::Requests { .. } | Metric::Custom { .. } => 0,
         };
@@ -170,7 +176,8 @@ impl Tracking {
     }
 }
 
-/// How many tasks are needed, if that is more than there are to be: clearly for a few seconds, or a few for minutes.
+/// Returns the needed task count if it has exceeded `desired` clearly for a few seconds, or slightly for several
+/// minutes.
 fn excess(points: &[Point], newest: &Point, desired: u32) -> Option<f64> {
     let desired = f64::from(desired);
     let has_all = |part: &[Point], time: Duration| {
@@ -186,7 +193,7 @@ fn excess(points: &[Point], newest: &Point, desired: u32) -> Option<f64> {
     (has_all(slow, SLOW_RISE) && needed > SLIGHTLY * desired).then_some(needed)
 }
 
-/// The points of this long before the newest, and that one.
+/// Returns the points within `time` before `newest`, including `newest` itself.
 fn since<'a>(points: &'a [Point], newest: &Point, time: Duration) -> &'a [Point] {
     let first = points.partition_point(|point| newest.at.since(point.at) >= time);
     &points[first..]

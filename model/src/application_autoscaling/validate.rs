@@ -1,4 +1,4 @@
-//! Services that scale by themselves: what may be asked of them. Source of texts: Application Auto Scaling API (2016-02-06).
+//! Validates Application Auto Scaling requests. Source of the message texts: Application Auto Scaling API (2016-02-06).
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -21,15 +21,16 @@ use crate::validate::{Accepted, Admission};
 pub mod policy;
 pub mod schedule;
 
-/// Entries of a page.
+/// The page size if the request does not set `MaxResults`.
 const PAGE: usize = 50;
-/// What AWS makes itself where no role is given.
+/// The name of the service-linked role that AWS creates when a request has no role.
 const ROLE: &str = "AWSServiceRoleForApplicationAutoScaling_ECSService";
 
-/// Which service a request is about: its namespace, its resource and its dimension.
+/// The `ServiceNamespace`, `ResourceId` and `ScalableDimension` with which a request identifies a service.
 pub type Reference<'a> = (Option<&'a str>, Option<&'a str>, Option<&'a str>);
 
-/// RegisterScalableTarget: its ARN. What is not given stays as it is.
+/// Validates RegisterScalableTarget and returns the target's ARN. For an existing target, omitted fields are left
+/// unchanged.
 pub fn register(
     request: &pb::RegisterScalableTargetRequest,
     view: &State,
@@ -75,7 +76,7 @@ pub fn register(
     Ok((target.arn(view.scope()), put(target)))
 }
 
-/// Somebody else decides on the count of some services.
+/// Rejects daemon services, whose task count is determined by the number of container instances.
 fn check_kind(service: &Service) -> Result<(), ApiError> {
     if service.is_daemon() {
         return Err(invalid(
@@ -112,14 +113,14 @@ fn suspended(given: Option<&pb::SuspendedState>, known: Suspended) -> Suspended 
     }
 }
 
-/// DeregisterScalableTarget.
+/// Validates DeregisterScalableTarget.
 pub fn deregister(request: &pb::DeregisterScalableTargetRequest, view: &State) -> Accepted<()> {
     let place = (request.service_namespace.as_deref(), request.resource_id.as_deref());
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
     Ok(((), command(Change::DeleteTarget(target.service.clone()))))
 }
 
-/// DescribeScalableTargets.
+/// Returns a page of scalable targets for DescribeScalableTargets.
 pub fn describe(
     request: &pb::DescribeScalableTargetsRequest,
     view: &State,
@@ -145,7 +146,7 @@ pub fn describe(
     cut(shown, (request.next_token.as_deref(), request.max_results), |one| one.resource_id().to_owned())
 }
 
-/// DescribeScalingActivities, the newest first.
+/// Returns a page of activities for DescribeScalingActivities, newest first.
 pub fn activities(
     request: &pb::DescribeScalingActivitiesRequest,
     view: &State,
@@ -163,7 +164,7 @@ pub fn activities(
     let found = found.filter(|(_, activity)| all || activity.obstacle.is_none());
     let bounds =
         page::parse(request.next_token.as_deref(), request.max_results, PAGE).map_err(as_validation)?;
-    // Entries of the same moment have an order too.
+    // The id breaks ties between activities with the same timestamp.
     let key =
         |(_, activity): &(&ServiceKey, &Activity)| format!("{:020}{}", activity.at.unix_ms(), activity.id);
     let page = bounds.cut(found, Order::Descending, key);
@@ -198,7 +199,7 @@ fn render(service: &ServiceKey, activity: &Activity) -> pb::ScalingActivity {
     }
 }
 
-/// TagResource and UntagResource.
+/// Validates TagResource and UntagResource for a scalable target.
 pub fn change_tags(
     arn: &str,
     put_tags: &BTreeMap<String, String>,
@@ -213,7 +214,7 @@ pub fn change_tags(
     Ok(((), put(Target { tags, ..next_of(known) })))
 }
 
-/// ListTagsForResource.
+/// Returns the tags of a scalable target, for ListTagsForResource.
 pub fn tags_of(arn: &str, view: &State) -> Result<BTreeMap<String, String>, ApiError> {
     tagged(arn, view).map(|target| target.tags.clone())
 }
@@ -229,7 +230,7 @@ fn tags(given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Ap
     of_pairs(given.iter().map(|(key, value)| (key.as_str(), value.as_str()))).map_err(as_validation)
 }
 
-/// The service that a request names, whether or not it is there.
+/// Parses the key of the service that a request names, without checking that the service exists.
 pub fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<ServiceKey, ApiError> {
     let only = |name: &str, given: Option<&str>, own: &str| match given {
         Some(given) if given == own => Ok(()),
@@ -247,13 +248,14 @@ pub fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<Se
     }
 }
 
-/// The target that a request names.
+/// Returns the scalable target that a request names, or an `ObjectNotFound` error.
 fn find<'a>(reference: Reference<'_>, view: &'a State) -> Result<&'a Target, ApiError> {
     let key = service_key(reference)?;
     view.autoscaling().target(&key).ok_or_else(|| missing("scalable target registered", &key, ""))
 }
 
-/// All targets, if a request is about services of ECS.
+/// Returns all scalable targets, or none if the request filters on a namespace or dimension other than that of ECS
+/// services.
 fn here<'a>(
     namespace: Option<&str>,
     dimension: Option<&str>,
@@ -265,7 +267,8 @@ fn here<'a>(
     Ok(view.autoscaling().targets().filter(move |_| is_here))
 }
 
-/// Listing a namespace that only AWS has finds nothing, but a mistyped one is an error. Source: the API's `ServiceNamespace`.
+/// Checks the namespace of a list request. Other AWS namespaces are valid and match nothing, but an unknown namespace
+/// is an error. Source: the API's `ServiceNamespace`.
 fn check_namespace(given: Option<&str>) -> Result<(), ApiError> {
     const ON_AWS: &str = "ecs elasticmapreduce ec2 appstream dynamodb rds sagemaker custom-resource comprehend lambda \
         cassandra kafka elasticache neptune workspaces";
@@ -277,7 +280,7 @@ fn check_namespace(given: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// The next generation of a target, as it is.
+/// Returns a copy of the scalable target with its generation incremented.
 fn next_of(known: &Target) -> Target {
     Target { generation: known.generation + 1, ..known.clone() }
 }
@@ -298,7 +301,7 @@ fn cut<T>(
     Ok(page::parse(next_token, max_results, PAGE).map_err(as_validation)?.cut(items, Order::Ascending, key))
 }
 
-/// What other services call an invalid parameter.
+/// Converts an invalid-parameter error from shared code into this service's `ValidationException`.
 fn as_validation(error: ApiError) -> ApiError {
     invalid(error.message)
 }

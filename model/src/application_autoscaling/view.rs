@@ -15,19 +15,20 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// Services that grow and shrink with their load.
+    /// Returns the region's Application Auto Scaling state.
     pub fn autoscaling(&self) -> &Tables {
         &self.autoscaling
     }
 }
 
-/// A task that has run for so long, or is found healthy, is past what it does once when it starts.
+/// A task counts as warmed up once it has run this long or is healthy. Until then, its start-up load is left out of
+/// samples.
 const WARM_UP: Duration = Duration::from_secs(30);
 
 // === impl Sample ===
 
 impl Sample {
-    /// Sums up what is known of the tasks of a service.
+    /// Samples a service's load by summing the reservations and usage of its reachable, warmed-up tasks.
     pub fn take(
         view: &State,
         service: &Service,

@@ -4,46 +4,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::time::Timestamp;
 
-/// A launch or a termination.
+/// A scaling activity of an Auto Scaling group: the launch or termination of one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
-    /// A UUID.
+    /// The activity id, a UUID.
     pub id: String,
     /// The machine's id.
     pub machine: String,
     /// The machine's zone.
     pub zone: String,
-    /// Whether it is a launch.
+    /// True for a launch, false for a termination.
     pub is_launch: bool,
-    /// Why it was started.
+    /// Why the activity was started.
     pub cause: String,
-    /// Its state.
     pub status: ActivityStatus,
-    /// Why it failed, or what it waits for.
+    /// Why the activity failed, or what it is waiting for.
     pub message: Option<String>,
-    /// When it started.
     pub started_at: Timestamp,
-    /// When it ended.
+    /// When the activity ended, or `None` while it is in progress.
     pub ended_at: Option<Timestamp>,
 }
 
-/// `StatusCode`.
+/// The `StatusCode` of a scaling activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActivityStatus {
-    /// It has not ended.
     InProgress,
-    /// The machine joined, or is gone.
+    /// The launched machine has joined, or the terminated machine has been deleted.
     Successful,
-    /// It failed.
     Failed,
-    /// It was no longer needed.
+    /// The launch or termination became unnecessary.
     Cancelled,
 }
 
 // === impl Activity ===
 
 impl Activity {
-    /// `Description`, in AWS's words.
+    /// Returns the activity's `Description`, in AWS's wording.
     pub fn description(&self) -> String {
         let verb = if self.is_launch { "Launching a new" } else { "Terminating" };
         format!("{verb} EC2 instance: {}", self.machine)
@@ -53,7 +49,7 @@ impl Activity {
 // === impl ActivityStatus ===
 
 impl ActivityStatus {
-    /// As the API spells it.
+    /// Returns the status code as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InProgress => "InProgress",

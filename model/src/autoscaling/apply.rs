@@ -1,4 +1,4 @@
-//! Applies the commands of groups. The steps of machines are in [`step`].
+//! Applies the commands of Auto Scaling groups. Machine lifecycle steps are applied in [`step`].
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::core::id::{ClusterName, Generation, Ids};
 pub(crate) mod scaling;
 mod step;
 
-/// The kind of the history entries of groups and drivers.
+/// The resource kind of the event history entries about Auto Scaling groups and machine drivers.
 const KIND: &str = "capacity";
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -75,7 +75,7 @@ fn put(context: &mut Context<'_>, group: &Group) -> Reply {
 fn remove(context: &mut Context<'_>, name: &str) -> Reply {
     let tables = &mut context.state.asg;
     if tables.machines_of(name).next().is_some() {
-        // It has launched one since this was decided.
+        // The group has launched a machine since its removal was decided.
         return Err(Rejection::Stale {
             seen: 0,
             current: tables.group(name).map_or(0, |group| group.generation),
@@ -147,7 +147,7 @@ fn mark(context: &mut Context<'_>, retire: &Retire) -> Reply {
 fn start_refresh(context: &mut Context<'_>, name: &str, refresh: &Refresh) -> Reply {
     let group = find(context, name, None)?;
     if context.state.asg.active_refresh(name).is_some() {
-        // Validation gives the right error on the next try.
+        // Reject as stale, so that the request is validated again and fails with the proper API error.
         return Err(Rejection::Stale { seen: 0, current: group.generation });
     }
     let mut refresh = refresh.clone();
@@ -214,7 +214,7 @@ fn put_driver(context: &mut Context<'_>, driver: &Driver) -> Reply {
     APPLIED
 }
 
-/// A copy of a group, which must have this generation.
+/// Returns a copy of a group. If `seen` is given, rejects the command as stale unless the group has that generation.
 fn find(context: &Context<'_>, name: &str, seen: Option<Generation>) -> Result<Group, Rejection> {
     let group = context.state.asg.group(name).ok_or_else(|| gone("Auto Scaling group", name))?;
     match seen {
@@ -223,7 +223,7 @@ fn find(context: &Context<'_>, name: &str, seen: Option<Generation>) -> Result<G
     }
 }
 
-/// Stores the next generation of a group.
+/// Increments a group's generation and stores the group.
 fn store(context: &mut Context<'_>, mut group: Group) {
     group.generation += 1;
     context.changed(Change::Group(group.name.clone()));
@@ -248,7 +248,7 @@ fn note(context: &mut Context<'_>, group: &str, text: &str) {
 }
 
 fn begin_activity(context: &mut Context<'_>, machine: &Machine, is_launch: bool, cause: &str) {
-    // The id follows from the machine and the log entry, so it is the same on every controller.
+    // The activity id is derived from the machine and the log entry, so it is the same on every controller.
     let number = u128::from_str_radix(machine.id.trim_start_matches("i-"), 16).unwrap_or_default();
     let activity = Activity {
         id: uuid(Ids::from_seed(number ^ (u128::from(context.revision) << 68)).number()),
@@ -269,14 +269,14 @@ fn begin_activity(context: &mut Context<'_>, machine: &Machine, is_launch: bool,
     }
 }
 
-/// The newest activity of a machine.
+/// Returns the newest scaling activity of a machine.
 fn last_activity<'a>(context: &'a mut Context<'_>, machine: &Machine) -> Option<&'a mut Activity> {
     let all = context.state.asg.activities.get_mut(&machine.group)?;
     let from_end = all.iter().rev().position(|activity| activity.machine == machine.id)?;
     all.get_mut(all.len() - 1 - from_end)
 }
 
-/// Ends the activity of a machine that is in progress, if there is one.
+/// Ends the machine's scaling activity that is in progress, if there is one.
 fn end_activity(context: &mut Context<'_>, machine: &Machine, status: ActivityStatus, message: Option<&str>) {
     let now = context.now;
     if let Some(activity) = last_activity(context, machine).filter(|activity| activity.ended_at.is_none()) {

@@ -1,6 +1,6 @@
-//! The commands of groups and machines.
+//! The commands that change Auto Scaling groups and their machines.
 //!
-//! A command with a `generation` is rejected as stale if the group has changed since it was decided.
+//! A command with a `generation` is rejected as stale if the group has changed since the command was planned.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,168 +12,157 @@ use super::scaling;
 use crate::core::id::{ClusterName, Generation, InstanceId};
 use crate::core::time::Timestamp;
 
-/// A change of these tables. `.into()` gives the log's command.
+/// A change to the EC2 Auto Scaling state. `.into()` wraps it in the top-level command for the Raft log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a group if its `generation` is 0, and otherwise replaces the group of that generation. It ends a launch backoff.
+    /// Creates a group if its `generation` is 0, and otherwise replaces the stored group with that generation. Also
+    /// clears any launch backoff.
     PutGroup(Box<Group>),
     /// Removes a group that has no machines, with its activities, refreshes, policies and scheduled actions.
     RemoveGroup(String),
-    /// Changes the sizes of a group.
+    /// Sets a group's desired capacity, and optionally its minimum and maximum size.
     SetDesired(SetDesired),
-    /// Adds planned machines.
+    /// Adds machines to a group, in the `Planned` phase.
     Launch(Launch),
     /// Marks machines for removal, and starts an activity for each.
     Retire(Retire),
     /// Sets or removes scale-in protection.
     Protect {
-        /// The group.
         group: String,
         /// The machines' ids.
         machines: Vec<String>,
-        /// The new value.
         is_protected: bool,
     },
-    /// Records a step of one machine. It changes nothing if the machine is not in a phase that allows it.
+    /// Records a lifecycle step of one machine. Changes nothing if the machine's phase does not allow the step.
     Step {
-        /// The group.
         group: String,
         /// The machine's id.
         machine: String,
-        /// What happened.
         step: Step,
     },
     /// Starts an instance refresh, unless one is in progress.
     StartRefresh {
-        /// The group.
         group: String,
-        /// The refresh.
         refresh: Box<Refresh>,
     },
-    /// Ends the active refresh. Machines that it has marked and that are not draining yet stay.
+    /// Ends the instance refresh in progress. Machines that it marked for removal but that are not draining yet stay in
+    /// service.
     EndRefresh {
-        /// The group.
         group: String,
-        /// The refresh's id.
+        /// The id of the instance refresh.
         id: String,
-        /// How it ends.
         outcome: Outcome,
-        /// Why it failed.
+        /// Why the refresh failed, if it did.
         reason: Option<String>,
     },
-    /// Records the planner's findings.
+    /// Records the planner's findings in the group's `Status`.
     Note {
-        /// The group.
         group: String,
-        /// See `Status::cluster`.
+        /// The cluster that new machines join. See `Status::cluster`.
         cluster: Option<ClusterName>,
-        /// See `Status::candidate`.
+        /// The machine that consolidation would remove, and since when. See `Status::candidate`.
         candidate: Option<(String, Timestamp)>,
     },
     /// Changes a scaling policy or a scheduled action.
     Scaling(scaling::Command),
-    /// Records what a driver offers. Only in the deployment's own region.
+    /// Records the shapes and images that a driver offers. Valid only in the installation's home region.
     PutDriver(Box<Driver>),
-    /// Removes a driver that is no longer configured. Only in the deployment's own region.
+    /// Removes a driver that was dropped from the configuration. Valid only in the installation's home region.
     RemoveDriver(String),
 }
 
-/// New sizes of a group.
+/// A change to a group's desired capacity, and optionally to its minimum and maximum size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDesired {
-    /// The group.
     pub group: String,
-    /// The generation that it was decided from.
+    /// The group generation on which the decision was based.
     pub generation: Generation,
     /// The new `MinSize` and `MaxSize`, if they change.
     pub bounds: Option<(u32, u32)>,
-    /// The new `DesiredCapacity`. It is clamped to the bounds.
+    /// The new `DesiredCapacity`. It is clamped to the group's minimum and maximum size.
     pub desired: u32,
-    /// Why, as a sentence. The next activities show it.
+    /// The reason for the change, as a sentence. Subsequent scaling activities show it as their cause.
     pub cause: String,
 }
 
-/// New machines.
+/// A decision to launch new machines in a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
-    /// The group.
     pub group: String,
-    /// The generation that it was decided from.
+    /// The group generation on which the decision was based.
     pub generation: Generation,
-    /// The machines.
     pub machines: Vec<Machine>,
     /// The new `DesiredCapacity`.
     pub desired: u32,
-    /// Why, as a sentence.
+    /// The reason for the launch, as a sentence.
     pub cause: String,
 }
 
-/// Machines to remove.
+/// A decision to remove machines from a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retire {
-    /// The group.
     pub group: String,
-    /// The generation that it was decided from.
+    /// The group generation on which the decision was based.
     pub generation: Generation,
     /// The machines' ids.
     pub machines: Vec<String>,
-    /// The new `DesiredCapacity`. If it stays, the machines are replaced.
+    /// The new `DesiredCapacity`. If it is unchanged, the removed machines are replaced.
     pub desired: u32,
-    /// The kind of reason.
+    /// The category of the reason for the removal.
     pub cause: Cause,
-    /// Why, as a sentence.
+    /// The reason for the removal, as a sentence.
     pub reason: String,
 }
 
-/// A step in the life of a machine.
+/// A step in the lifecycle of a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// `create` is about to be called with this join token.
+    /// The driver's `create` is about to be called with this join token.
     Creating {
-        /// The token's id.
+        /// The id of the join token.
         join_token: String,
     },
-    /// The driver has created it.
+    /// The driver has created the machine.
     Created {
-        /// The driver's id of it.
+        /// The id that the driver assigned to the machine.
         driver_id: String,
-        /// Its address.
+        /// The machine's address, if the driver reported one.
         address: Option<String>,
     },
-    /// `create` failed.
+    /// The driver's `create` call failed.
     CreateFailed(Failure),
-    /// It stopped before it joined, or did not join in time. The text says which.
+    /// The machine stopped before it joined, or did not join in time. The string gives the reason.
     LaunchFailed(String),
     /// The end of the console output of a machine that did not join.
     Console(String),
-    /// Its agent has registered.
+    /// The machine's agent has registered.
     Joined {
-        /// Its container instance.
+        /// The container instance that the agent registered.
         instance: InstanceId,
-        /// Its capacity provider.
+        /// The capacity provider that the container instance belongs to, if any.
         provider: Option<String>,
     },
-    /// Its capacity provider has changed.
+    /// The machine's capacity provider has changed.
     Assign(Option<String>),
-    /// Its container instance starts to drain.
+    /// The machine's container instance starts draining.
     Drain {
-        /// When the remaining tasks are stopped.
+        /// The time at which any tasks still on the machine are stopped.
         deadline: Timestamp,
     },
-    /// It is not removed after all, for this reason.
+    /// The machine's removal is cancelled, for the given reason.
     Keep(String),
-    /// `delete` is about to be called.
+    /// The driver's `delete` is about to be called.
     Delete,
-    /// `delete` failed.
+    /// The driver's `delete` call failed.
     DeleteFailed(Failure),
-    /// The driver reports it gone. Its container instance is deregistered.
+    /// The driver reports that the machine was deleted, so its container instance is deregistered.
     Gone,
 }
 
 // === impl Command ===
 
 impl Command {
-    /// Whether it is rejected in another region than the deployment's own.
+    /// Returns whether the command is installation-wide, and so is rejected outside the home region.
     pub(crate) fn is_of_deployment(&self) -> bool {
         matches!(self, Self::PutDriver(_) | Self::RemoveDriver(_))
     }

@@ -1,4 +1,4 @@
-//! What the leader last learned from each machine driver.
+//! The stored description of each machine driver, as the leader last received it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,64 +11,63 @@ use crate::core::time::Timestamp;
 /// The configured drivers, by name.
 pub type Drivers = OrdMap<String, Arc<Driver>>;
 
-/// A driver that the operator has configured on the controllers.
+/// A machine driver that the operator has configured on the controllers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Driver {
-    /// The name by which a group selects it.
+    /// The name by which an Auto Scaling group selects the driver.
     pub name: String,
-    /// `local`, `libvirt`, `ssh` or `exec`.
+    /// The kind of driver: `local`, `libvirt`, `ssh` or `exec`.
     pub kind: String,
-    /// Whether groups use it when they name none.
+    /// Whether this driver is used by groups that do not name a driver.
     pub is_default: bool,
-    /// Empty until `describe` has succeeded once.
+    /// The machine shapes that the driver offers. Empty until its `describe` call has succeeded once.
     pub shapes: Vec<Shape>,
-    /// Image names. The first is the default.
+    /// The names of the driver's machine images. The first is the default.
     pub images: Vec<String>,
-    /// Shape names by EC2 instance type.
+    /// Maps EC2 instance types to the driver's shape names.
     pub instance_types: BTreeMap<String, String>,
-    /// Whether its machines run user data. Otherwise only the `ECS_` settings in it have an effect.
+    /// Whether the driver's machines run user data. If not, only the `ECS_` settings in the user data take effect.
     pub runs_user_data: bool,
-    /// Why its last `describe` or `list` failed or was not believed.
+    /// Why the driver's last `describe` or `list` call failed, or why its result was ignored as implausible.
     pub problem: Option<String>,
-    /// Machines with this installation's tags that no group knows: when each was first reported, by token.
+    /// Machines that have this installation's tags but belong to no group. Maps each machine's token to the time it was
+    /// first listed.
     pub orphans: BTreeMap<String, Timestamp>,
 }
 
-/// A kind of machine.
+/// A machine size that a driver offers, comparable to an EC2 instance type.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Unique in its driver.
+    /// The shape's name, which is unique within its driver.
     pub name: String,
-    /// 1024 units are one core.
+    /// 1024 CPU units are one core.
     pub cpu_units: u32,
-    /// Memory.
     pub memory_mib: u32,
-    /// Zero if unknown.
+    /// The disk size in GiB, or 0 if unknown.
     pub disk_gib: u32,
-    /// GPUs.
     pub gpus: u32,
-    /// `x86_64` or `arm64`.
+    /// The CPU architecture: `x86_64` or `arm64`.
     pub architecture: String,
-    /// Where it is offered. Empty for any zone.
+    /// The zones that offer this shape. Empty means every zone.
     pub zones: Vec<String>,
-    /// Relative to the driver's other shapes.
+    /// The price, relative to the driver's other shapes.
     pub price: Option<f64>,
-    /// How many machines of it can exist.
+    /// The maximum number of machines of this shape, if there is a limit.
     pub max: Option<u32>,
 }
 
-/// The class of a failed driver call.
+/// The category of a driver error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorCode {
-    /// This shape is sold out in this zone.
+    /// The provider has no capacity for the requested shape in the requested zone.
     Capacity,
-    /// No more machines are allowed.
+    /// The quota of machines has been reached.
     Quota,
     /// The driver's credentials were rejected.
     Auth,
-    /// The request cannot succeed until the template changes.
+    /// The request is invalid, and cannot succeed until the launch template changes.
     Invalid,
-    /// Too many calls.
+    /// The call was rate-limited.
     Throttled,
     /// The machine is in a state that forbids the call.
     Conflict,
@@ -79,15 +78,14 @@ pub enum ErrorCode {
 /// A failed driver call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// Its class.
     pub code: ErrorCode,
     /// The driver's message.
     pub message: String,
-    /// The earliest retry that the driver allows.
+    /// The minimum delay before a retry, in seconds, if the driver specified one.
     pub retry_after_s: Option<u32>,
 }
 
-/// The driver with this name, or the default one. The error is a sentence for the caller.
+/// Returns the driver called `name`, or the default driver if `name` is `None`. The error is a user-facing message.
 pub fn select<'a>(drivers: &'a Drivers, name: Option<&str>) -> Result<&'a Driver, String> {
     if drivers.is_empty() {
         return Err("No machine driver is configured. Start the controllers with --drivers FILE.".to_owned());

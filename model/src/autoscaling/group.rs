@@ -1,4 +1,4 @@
-//! Auto Scaling groups: what callers want, and what the planner has recorded.
+//! Auto Scaling groups: their configuration, and the status that the planner records for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,130 +13,128 @@ use crate::core::wire::Wire;
 use crate::ecs::attribute::Attributes;
 use crate::ecs::resource::Capacity;
 
-/// A group, as its callers define it.
+/// The configuration of an Auto Scaling group, as set through the API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Group {
-    /// Unique in its region.
+    /// The group's name, which is unique in its region.
     pub name: String,
-    /// The UUID in its ARN.
+    /// The UUID in the group's ARN.
     pub id: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Rises with every change of the group, of its desired capacity or of the set of its active machines.
+    /// Incremented whenever the group's configuration, its desired capacity or its set of active machines changes.
     pub generation: Generation,
-    /// The driver that creates its machines.
+    /// The name of the driver that creates the group's machines.
     pub driver: String,
-    /// `MinSize`.
+    /// The minimum number of machines (`MinSize`).
     pub min: u32,
-    /// `MaxSize`.
+    /// The maximum number of machines (`MaxSize`).
     pub max: u32,
-    /// `DesiredCapacity`.
+    /// The desired number of machines (`DesiredCapacity`).
     pub desired: u32,
     /// The zones, from `AvailabilityZones` or the subnets. Never empty.
     pub zones: Vec<String>,
-    /// `None` for the group of a managed instances provider.
+    /// The launch template, or `None` for the group of a managed instances capacity provider.
     pub template: Option<TemplateRef>,
     /// The overrides of a mixed instances policy. They replace the template's instance type.
     pub instance_types: Vec<String>,
-    /// `NewInstancesProtectedFromScaleIn`.
+    /// Whether new machines are protected from scale-in (`NewInstancesProtectedFromScaleIn`).
     pub protects_new_instances: bool,
-    /// `HealthCheckGracePeriod`.
+    /// The `HealthCheckGracePeriod`, in seconds.
     pub grace_s: u32,
-    /// `MaxInstanceLifetime`. Zero for none.
+    /// The `MaxInstanceLifetime`, in seconds. 0 means no limit.
     pub max_lifetime_s: u32,
-    /// `TerminationPolicies`.
+    /// The `TerminationPolicies`, which choose the machines to remove on scale-in.
     pub termination: Vec<Termination>,
-    /// Suspended processes, by AWS's names.
+    /// The suspended scaling processes, by their AWS names, such as `Launch`.
     pub suspended: BTreeSet<String>,
-    /// By key.
     pub tags: BTreeMap<String, GroupTag>,
-    /// Parsed from the `berth:` tags.
+    /// Berth-specific settings, parsed from the group's `berth:` tags.
     pub tuning: Tuning,
-    /// Fields that are only returned.
+    /// The group's remaining API fields, stored so that responses can return them.
     pub spec: Wire<pb::AutoScalingGroup>,
-    /// Its machines are being removed, and then it is.
+    /// True while the group is being deleted. Its machines are removed first, and then the group itself.
     pub is_deleting: bool,
 }
 
-/// A version of a launch template.
+/// A reference to a version of a launch template.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateRef {
     /// The template's id.
     pub id: String,
-    /// A number, `$Latest` or `$Default`.
+    /// A version number, `$Latest` or `$Default`.
     pub version: String,
 }
 
 /// The value of a group's tag.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTag {
-    /// May be empty.
+    /// The tag's value, which may be empty.
     pub value: String,
-    /// `PropagateAtLaunch`.
+    /// Whether the tag is copied to new machines (`PropagateAtLaunch`).
     pub propagates: bool,
 }
 
-/// Which machine of a zone a scale-in removes first. Without a policy it is an outdated one, then the one with the fewest tasks.
+/// A termination policy: selects which machine in a zone scale-in removes first. Without a policy, outdated machines
+/// are removed first, then the machine with the fewest tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Termination {
-    /// `OldestInstance`.
+    /// Removes the oldest machine (`OldestInstance`).
     Oldest,
-    /// `NewestInstance`.
+    /// Removes the newest machine (`NewestInstance`).
     Newest,
-    /// `OldestLaunchTemplate`.
+    /// Removes machines launched from an older launch template (`OldestLaunchTemplate`).
     OldestTemplate,
 }
 
-/// What the planner and the drivers have found out about a group.
+/// The observed state of a group, recorded from the planner's findings and the results of driver calls.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The cluster that its new machines join.
+    /// The ECS cluster that the group's new machines join.
     pub cluster: Option<ClusterName>,
     /// Why the desired capacity last changed.
     pub cause: String,
-    /// Launches that have failed since the last one succeeded.
+    /// The number of failed launches since the last successful launch.
     pub failures: u32,
-    /// No machine is launched while this lasts.
+    /// While this backoff lasts, the group launches no machines.
     pub launch_backoff: Option<Backoff>,
-    /// No machine is drained while this lasts.
+    /// The backoff after a rejected deletion. While it lasts, scale-in and the replacement of outdated machines are
+    /// paused.
     pub delete_backoff: Option<Backoff>,
-    /// Until when a shape is not tried in a zone, by shape and zone.
+    /// The backoffs for shapes that the driver has no capacity for, keyed by shape and zone.
     pub sold_out: BTreeMap<(String, String), Backoff>,
-    /// What the last machine of each shape really offered.
+    /// The resources and attributes that the latest machine of each shape actually registered, by shape name.
     pub profiles: BTreeMap<String, Profile>,
-    /// The machine whose tasks fit on the others, and since when.
+    /// The consolidation candidate: the id of a machine whose tasks would fit on the other machines, and since when.
     pub candidate: Option<(String, Timestamp)>,
 }
 
 /// A pause after a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// The class of the failure.
+    /// The category of the driver error.
     pub code: ErrorCode,
-    /// The failure, as a sentence.
+    /// A description of the failure, as a sentence.
     pub reason: String,
-    /// `None` lasts until the group or its template changes.
+    /// When the backoff ends. With `None`, it lasts until the group or its launch template changes.
     pub until: Option<Timestamp>,
-    /// The template version that failed.
+    /// The id and version number of the launch template in use when the failure occurred.
     pub template: Option<(String, u32)>,
 }
 
-/// What a machine registered with.
+/// The resources and attributes that a machine's agent registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
-    /// The template version that it was launched from.
+    /// The id and version number of the launch template that the machine was launched from.
     pub template: Option<(String, u32)>,
-    /// Its resources.
     pub capacity: Capacity,
-    /// Its agent's attributes.
     pub attributes: Attributes,
 }
 
 // === impl Group ===
 
 impl Group {
-    /// Whether a process such as `Launch` is suspended.
+    /// Returns whether a scaling process such as `Launch` is suspended.
     pub fn is_suspended(&self, process: &str) -> bool {
         self.suspended.contains(process)
     }
@@ -145,7 +143,7 @@ impl Group {
 // === impl Backoff ===
 
 impl Backoff {
-    /// Whether it has not expired.
+    /// Returns whether the backoff is still in effect at `now`.
     pub fn lasts_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }

@@ -8,134 +8,134 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::core::time::Timestamp;
 use crate::ecs::attribute::Attributes;
 
-/// A machine, from the decision to launch it until its driver reports it gone.
+/// A machine of an Auto Scaling group. The record exists from the decision to launch it until its driver reports it
+/// deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// `i-` and 17 hexadecimal digits. It is the EC2 instance id, the host name and the driver's idempotency token.
+    /// The machine's id: `i-` and 17 hexadecimal digits. It is also the EC2 instance id, the host name and the driver's
+    /// idempotency token.
     pub id: String,
-    /// Its group.
+    /// The name of the machine's Auto Scaling group.
     pub group: String,
-    /// What it is launched with.
+    /// The parameters with which the machine is launched.
     pub spec: Spec,
-    /// When its launch was decided.
+    /// When the planner decided to launch the machine.
     pub created_at: Timestamp,
-    /// How far it is.
     pub phase: Phase,
-    /// When it entered that phase.
+    /// When the machine entered its current phase.
     pub since: Timestamp,
-    /// The ids of its join tokens, one for each `create` call.
+    /// The ids of the machine's join tokens, one for each `create` call.
     pub join_tokens: Vec<String>,
-    /// The driver's id of it.
+    /// The id that the driver assigned to the machine, once `create` has succeeded.
     pub driver_id: Option<String>,
-    /// Its address, if the driver reports one.
+    /// The machine's address, if the driver reports one.
     pub address: Option<String>,
-    /// Its container instance.
+    /// The machine's container instance, once it has joined.
     pub instance: Option<InstanceId>,
-    /// When it joined.
+    /// When the machine joined the cluster, or `None` if it has not.
     pub joined_at: Option<Timestamp>,
-    /// Set by `SetInstanceProtection`. See `view::is_protected` for the value in effect.
+    /// Scale-in protection as set by `SetInstanceProtection`. See `view::is_protected` for the effective value.
     pub is_protected: bool,
-    /// Why it is being removed. It no longer counts towards the desired capacity.
+    /// Set once the machine is marked for removal. From then on it does not count towards the desired capacity.
     pub retirement: Option<Retirement>,
-    /// Driver calls that have failed in this phase.
+    /// The number of driver calls that have failed in the current phase.
     pub failed_calls: u32,
     /// The earliest time of the next driver call.
     pub retry_at: Option<Timestamp>,
 }
 
-/// What a machine is launched with.
+/// The parameters with which a machine is launched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
-    /// The driver.
+    /// The name of the driver that creates the machine.
     pub driver: String,
-    /// The cluster that it joins.
+    /// The ECS cluster that the machine joins.
     pub cluster: ClusterName,
-    /// Its zone.
     pub zone: String,
-    /// The instance type, as the template or the group names it.
+    /// The instance type, as named in the launch template or the group.
     pub instance_type: String,
-    /// The driver's shape for it.
+    /// The name of the driver's shape for `instance_type`.
     pub shape: String,
     /// The AMI id.
     pub image_id: String,
-    /// The driver's image for it. Empty if the driver has no images.
+    /// The name of the driver's image for `image_id`. Empty if the driver has no images.
     pub image: String,
-    /// The id and version number of the launch template, which has its user data.
+    /// The id and version number of the launch template, which holds the machine's user data.
     pub template: Option<(String, u32)>,
-    /// The attributes that its agent registers with, besides its zone.
+    /// The attributes that the machine's agent registers, besides its zone.
     pub attributes: Attributes,
     /// The tags from the template and the group.
     pub tags: BTreeMap<String, String>,
 }
 
-/// How far a machine is.
+/// The lifecycle phase of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
-    /// The driver has not been called.
+    /// The launch is planned, but the driver has not been called yet.
     Planned,
-    /// `create` may have been called.
+    /// The driver's `create` may have been called.
     Creating,
-    /// The driver has created it. Its agent has not registered.
+    /// The driver has created the machine, but its agent has not registered yet.
     Running,
-    /// It is a container instance.
+    /// The machine's agent has registered it as a container instance.
     Joined,
-    /// Its tasks are moving away.
+    /// The machine's tasks are being moved to other hosts.
     Draining,
-    /// `delete` may have been called.
+    /// The driver's `delete` may have been called.
     Deleting,
 }
 
 /// Why a machine is being removed, and since when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirement {
-    /// The kind of reason.
+    /// The category of the reason.
     pub cause: Cause,
-    /// The reason, as a sentence.
+    /// A user-facing explanation of why the machine is being removed.
     pub reason: String,
-    /// When it was decided.
+    /// When the machine was marked for removal.
     pub at: Timestamp,
 }
 
-/// The kinds of reasons to remove a machine.
+/// The category of the reason for removing a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// The group has more machines than it needs.
     ScaleIn,
-    /// A caller terminated it or deleted its group.
+    /// A user terminated the machine or deleted its group.
     Requested,
-    /// It is stopped, its host is lost, or a caller marked it unhealthy.
+    /// The machine has stopped, its host is lost, or a user marked it unhealthy.
     Unhealthy,
-    /// Its driver reports it gone, and its host is lost.
+    /// The driver reports that the machine does not exist, and its host is lost.
     Gone,
-    /// It did not start or join.
+    /// The machine failed to start or to join.
     FailedLaunch,
-    /// An instance refresh replaces it.
+    /// An instance refresh is replacing the machine.
     Refresh,
-    /// It is older than `MaxInstanceLifetime`, or in a zone that the group no longer has.
+    /// The machine is older than `MaxInstanceLifetime`, or its zone was removed from the group.
     Outdated,
-    /// Its driver announced an interruption or maintenance.
+    /// The driver announced an interruption or maintenance of the machine.
     Notice,
 }
 
 // === impl Machine ===
 
 impl Machine {
-    /// Whether it counts towards the desired capacity.
+    /// Returns whether the machine counts towards the desired capacity, which it does until it is marked for removal.
     pub fn is_active(&self) -> bool {
         self.retirement.is_none()
     }
 
-    /// Whether it is active and has not joined yet.
+    /// Returns whether the machine has not joined yet and is not marked for removal.
     pub fn is_starting(&self) -> bool {
         self.is_active() && self.phase < Phase::Joined
     }
 
-    /// Why it is being removed.
+    /// Returns why the machine is being removed, or `None` if it is active.
     pub fn cause(&self) -> Option<Cause> {
         self.retirement.as_ref().map(|retirement| retirement.cause)
     }
 
-    /// `LifecycleState`, as the Auto Scaling API spells it.
+    /// Returns the machine's `LifecycleState`, as the Auto Scaling API spells it.
     pub fn lifecycle_state(&self) -> &'static str {
         match self.phase {
             Phase::Planned | Phase::Creating | Phase::Running if self.is_active() => "Pending",
@@ -145,7 +145,7 @@ impl Machine {
         }
     }
 
-    /// `HealthStatus`: whether it is not being removed for a fault.
+    /// Returns the machine's `HealthStatus`: healthy unless it is being removed because of a fault.
     pub fn is_healthy(&self) -> bool {
         !matches!(self.cause(), Some(Cause::Unhealthy | Cause::Gone | Cause::FailedLaunch))
     }

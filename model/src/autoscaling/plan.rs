@@ -1,7 +1,8 @@
-//! Plans for one group: moves its machines through their lives, and brings their number to the desired capacity.
+//! The planner for one Auto Scaling group: advances its machines through their lifecycle, and brings their number to
+//! the desired capacity.
 //!
-//! A round changes the set of active machines at most once, and the next round sees the result. The planner calls no
-//! driver: the leader's worker does that for machines in the phases that need it.
+//! A planning round changes the set of active machines at most once, and the next round sees the result. The planner
+//! never calls a driver: the leader's worker does that for machines in the phases that need it.
 
 use std::collections::BTreeSet;
 
@@ -27,25 +28,26 @@ mod replace;
 pub mod scaling;
 mod shrink;
 
-/// Sentences of each kind in an [`Explanation`].
+/// The maximum number of reasons in each list of an [`Explanation`].
 const REASONS: usize = 20;
 
-/// Why a group has its size.
+/// An explanation of why an Auto Scaling group has its current size.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Explanation {
-    /// Tasks in PROVISIONING that wait for this group.
+    /// The number of PROVISIONING tasks that are waiting for capacity from this group.
     pub waiting_tasks: u32,
-    /// Machines that have tasks, or that waiting tasks need.
+    /// The number of machines that run tasks or are needed for waiting tasks.
     pub needed: u32,
-    /// The metric `CapacityProviderReservation`: needed machines in percent of active ones.
+    /// The metric `CapacityProviderReservation`: needed machines as a percentage of active machines.
     pub reservation: f64,
-    /// Why it has no more machines.
+    /// The reasons why the group is not scaling out.
     pub not_larger: Vec<String>,
-    /// Why it has no fewer.
+    /// The reasons why the group is not scaling in.
     pub not_smaller: Vec<String>,
 }
 
-/// Plans for a group of the region `view`. `whole` is the deployment's state, which has the drivers and the hosts.
+/// Plans the next commands for the group `name` in the region `view`. `whole` is the installation's state, which holds
+/// the drivers and the hosts.
 pub fn plan(view: &State, whole: &Installation, name: &str, now: Timestamp, ids: &mut Ids) -> Plan {
     let Some(group) = view.asg().group(name) else { return Plan::default() };
     let mut round = Round::new(view, &whole.asg().drivers, group, now, Ids::from_seed(ids.number()));
@@ -59,7 +61,7 @@ pub fn plan(view: &State, whole: &Installation, name: &str, now: Timestamp, ids:
     round.plan
 }
 
-/// Runs the planner for its reasons alone.
+/// Runs the planner only to explain the group's size, and discards its commands.
 pub fn explain(view: &State, drivers: &Drivers, group: &Group, now: Timestamp) -> Explanation {
     let mut round = Round::new(view, drivers, group, now, Ids::from_seed(0));
     round.resize();
@@ -67,14 +69,14 @@ pub fn explain(view: &State, drivers: &Drivers, group: &Group, now: Timestamp) -
     let mut why = round.why;
     why.reservation = match (active, why.needed) {
         (0, 0) => 100.0,
-        // As on AWS, so that alarms on the metric carry over.
+        // AWS reports 200 when an empty group needs machines. Match that, so that existing alarms on the metric work.
         (0, _) => 200.0,
         (active, needed) => f64::from(needed) * 100.0 / f64::from(active),
     };
     why
 }
 
-/// One look at a group.
+/// The working state of one planning round for a group.
 struct Round<'a> {
     view: &'a State,
     drivers: &'a Drivers,
@@ -137,7 +139,7 @@ impl<'a> Round<'a> {
     }
 
     fn record(&mut self, cluster: Option<ClusterName>) {
-        // A round that changes the group has not looked for a candidate.
+        // A round that changes the group has not searched for a consolidation candidate.
         let candidate = if self.plan.is_quiet() { self.candidate.take() } else { None };
         if (&cluster, &candidate) != (&self.status.cluster, &self.status.candidate) {
             self.plan
@@ -150,7 +152,7 @@ impl<'a> Round<'a> {
         self.machines.iter().copied().filter(|machine| machine.is_active())
     }
 
-    /// Whether this time has come. If not, the planner is woken then.
+    /// Returns whether the time `at` has been reached. If not, schedules the planner to wake at that time.
     fn has_come(&mut self, at: Timestamp) -> bool {
         if at > self.now {
             self.plan.wake_at(at);
@@ -158,14 +160,15 @@ impl<'a> Round<'a> {
         at <= self.now
     }
 
-    /// Adds the round's one change of the group. A later one is dropped, and planned again in the next round.
+    /// Adds a command that changes the group, unless this round already has a command. A dropped command is planned
+    /// again in the next round.
     fn change(&mut self, command: Command) {
         if self.plan.is_quiet() {
             self.plan.commands.push(command.into());
         }
     }
 
-    /// Marks machines for removal. Unless they are replaced, the desired capacity falls by their number.
+    /// Marks machines for removal. Unless `is_replaced` is set, lowers the desired capacity by their number.
     fn retire(&mut self, machines: &[&Machine], is_replaced: bool, cause: Cause, reason: String) {
         let ids = machines.iter().take(MACHINES_PER_COMMAND).map(|machine| machine.id.clone());
         let machines: Vec<String> = ids.collect();

@@ -1,4 +1,5 @@
-//! The scaling policies and scheduled actions of groups. The arithmetic is that of Application Auto Scaling.
+//! The scaling policies and scheduled actions of Auto Scaling groups. The scaling calculations are shared with
+//! Application Auto Scaling.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,112 +17,110 @@ use crate::core::schedule::{Mistake, Schedule};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// Policies of a group; another is rejected. Source: EC2 Auto Scaling quotas.
+/// The maximum number of scaling policies per group. Creating more is rejected. Source: EC2 Auto Scaling quotas.
 pub const POLICIES_PER_GROUP: usize = 50;
-/// Scheduled actions of a group; another is rejected. Source: the same.
+/// The maximum number of scheduled actions per group. Creating more is rejected. Source: EC2 Auto Scaling quotas.
 pub const ACTIONS_PER_GROUP: usize = 125;
-/// The namespace and name of a group's average CPU utilisation.
+/// The CloudWatch namespace and name of a group's average CPU utilisation.
 pub const CPU_METRIC: (&str, &str) = ("AWS/EC2", "CPUUtilization");
-/// The same for memory. EC2 has no such metric, so it is the one that stacks get from the CloudWatch agent.
+/// The CloudWatch namespace and name of a group's average memory utilisation. EC2 has no such metric, so this uses the
+/// name from the CloudWatch agent, which stacks on AWS rely on.
 pub const MEMORY_METRIC: (&str, &str) = ("CWAgent", "mem_used_percent");
-/// The dimension of both.
+/// The CloudWatch dimension of [`CPU_METRIC`] and [`MEMORY_METRIC`].
 pub const DIMENSION: &str = "AutoScalingGroupName";
 
-/// Source: EC2 Auto Scaling API, `DefaultCooldown`.
+/// The default cooldown of a group. Source: EC2 Auto Scaling API, `DefaultCooldown`.
 const DEFAULT_COOLDOWN_S: i32 = 300;
 
-/// See the module.
+/// The scaling policies and scheduled actions of all Auto Scaling groups in a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    /// By group name. A group without policies and actions has no entry.
+    /// Keyed by group name. A group without policies or scheduled actions has no entry.
     pub(crate) groups: OrdMap<String, Arc<Scaling>>,
 }
 
-/// What scales one group.
+/// The scaling policies and scheduled actions of one group, and its last policy-driven changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scaling {
-    /// By name.
+    /// The scaling policies, by name.
     pub policies: BTreeMap<String, Policy>,
-    /// By name.
+    /// The scheduled actions, by name.
     pub actions: BTreeMap<String, Action>,
-    /// The last time that a policy raised the desired capacity.
+    /// The last activity in which a policy raised the desired capacity.
     pub last_out: Option<Activity>,
-    /// The last time that a policy lowered it.
+    /// The last activity in which a policy lowered the desired capacity.
     pub last_in: Option<Activity>,
 }
 
 /// A scaling policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The UUID in its ARN.
+    /// The UUID in the policy's ARN.
     pub id: String,
-    /// As the caller gave it, with defaults filled in.
+    /// The policy's configuration from the request, with defaults filled in.
     pub spec: Wire<pb::ScalingPolicy>,
-    /// What that means.
+    /// The scaling rule parsed from `spec`.
     pub rule: Rule,
 }
 
-/// How a policy decides. The cooldowns in it are zero: see [`Policy::pause`].
+/// The type and parameters of a group's scaling policy. The cooldown fields inside are always zero: use
+/// [`Policy::pause`] instead.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Rule {
-    /// `TargetTrackingScaling`.
+    /// A `TargetTrackingScaling` policy.
     Track(Tracking),
-    /// `StepScaling`.
+    /// A `StepScaling` policy.
     Step(Steps),
-    /// `SimpleScaling`: one step without bounds.
+    /// A `SimpleScaling` policy, represented as one step without bounds.
     Simple(Steps),
 }
 
 /// A scheduled action. It is removed after its last run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Action {
-    /// The UUID in its ARN.
+    /// The UUID in the scheduled action's ARN.
     pub id: String,
-    /// As the caller gave it.
+    /// The action's configuration from the request.
     pub spec: Wire<pb::ScheduledUpdateGroupAction>,
-    /// When it runs next.
+    /// When the action runs next.
     pub next: Timestamp,
 }
 
-/// A change of these tables. It is rejected if the group does not exist.
+/// A change to a group's scaling policies or scheduled actions. Rejected if the group does not exist.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates, replaces or, with `None`, deletes a policy.
     SetPolicy {
-        /// The group.
         group: String,
         /// The policy's name.
         name: String,
-        /// The policy.
         policy: Option<Box<Policy>>,
     },
     /// Creates, replaces or, with `None`, deletes scheduled actions.
     SetActions {
-        /// The group.
         group: String,
-        /// By name.
+        /// The new scheduled actions, by name. `None` deletes the action.
         actions: BTreeMap<String, Option<Action>>,
     },
     /// Applies a policy's decision, and records it for the cooldown.
     Scale {
-        /// The new capacity.
+        /// The change to the desired capacity.
         set: SetDesired,
-        /// The decision.
+        /// The activity that records the policy's decision.
         activity: Box<Activity>,
     },
-    /// Runs a scheduled action, unless it has changed.
+    /// Runs a scheduled action, unless the action was modified after this command was planned.
     Run {
-        /// The group.
         group: String,
         /// The action's name.
         name: String,
-        /// The action that it was decided from.
+        /// The action as the planner saw it, to detect concurrent changes.
         seen: Box<Action>,
-        /// When it runs again.
+        /// When the action runs again, or `None` if this is its last run.
         next: Option<Timestamp>,
-        /// `None` while scheduled actions are suspended: the run is skipped.
+        /// The new group sizes. `None` while scheduled actions are suspended, in which case the run is skipped.
         set: Option<SetDesired>,
     },
 }
@@ -129,7 +128,7 @@ pub enum Command {
 // === impl Tables ===
 
 impl Tables {
-    /// What scales a group.
+    /// Returns the scaling policies and scheduled actions of a group, if it has any.
     pub fn of(&self, group: &str) -> Option<&Scaling> {
         self.groups.get(group).map(AsRef::as_ref)
     }
@@ -139,7 +138,7 @@ impl Tables {
         self.groups.iter().map(|(group, scaling)| (group.as_str(), &**scaling))
     }
 
-    /// The group, the name and the policy of an ARN.
+    /// Finds a scaling policy by ARN, and returns its group's name, its own name and the policy.
     pub fn policy_at<'a>(&'a self, arn: &'a str, scope: &Scope) -> Option<(&'a str, &'a str, &'a Policy)> {
         let (group, name) = split_policy_arn(arn)?;
         let policy = self.of(group)?.policies.get(name)?;
@@ -151,7 +150,7 @@ impl Tables {
     }
 }
 
-/// The names of the group and the policy in a policy's ARN.
+/// Extracts the group name and the policy name from a scaling policy's ARN.
 pub fn split_policy_arn(arn: &str) -> Option<(&str, &str)> {
     arn.strip_prefix("arn:")?.split_once(":autoScalingGroupName/")?.1.split_once(":policyName/")
 }
@@ -164,7 +163,8 @@ impl Scaling {
         self.last_out.iter().chain(&self.last_in).map(|activity| activity.at).max()
     }
 
-    /// The longest warm-up of its enabled target tracking policies. `None` if it has none.
+    /// Returns the longest instance warm-up of the group's enabled target tracking policies, or `None` if it has no
+    /// such policy.
     pub fn tracking_warmup(&self, group: &Group) -> Option<Duration> {
         let tracking = |policy: &&Policy| policy.spec.enabled() && matches!(policy.rule, Rule::Track(_));
         self.policies.values().filter(tracking).map(|policy| policy.pause(group)).max()
@@ -174,7 +174,6 @@ impl Scaling {
 // === impl Policy ===
 
 impl Policy {
-    /// Its ARN.
     pub fn arn(&self, group: &str, name: &str, scope: &Scope) -> String {
         scope.autoscaling(format_args!(
             "scalingPolicy:{}:autoScalingGroupName/{group}:policyName/{name}",
@@ -182,7 +181,8 @@ impl Policy {
         ))
     }
 
-    /// The cooldown of a simple policy, or the instance warm-up of another. Both fall back on the group's, as on AWS.
+    /// Returns the cooldown of a simple policy, or the instance warm-up of any other policy. Both fall back to the
+    /// group's defaults, as on AWS.
     pub fn pause(&self, group: &Group) -> Duration {
         let own = match self.rule {
             Rule::Simple(_) => self.spec.cooldown,
@@ -199,7 +199,6 @@ impl Policy {
 // === impl Action ===
 
 impl Action {
-    /// Its ARN.
     pub fn arn(&self, group: &str, name: &str, scope: &Scope) -> String {
         scope.autoscaling(format_args!(
             "scheduledUpdateGroupAction:{}:autoScalingGroupName/{group}:scheduledActionName/{name}",
@@ -207,7 +206,7 @@ impl Action {
         ))
     }
 
-    /// Its recurrence, which has the five fields of crontab.
+    /// Parses the action's `Recurrence`, a five-field crontab expression. Returns `None` for a one-off action.
     pub fn schedule(&self) -> Result<Option<Schedule>, Mistake> {
         let (recurrence, zone) = (self.spec.recurrence(), self.spec.time_zone());
         if recurrence.is_empty() {
@@ -216,7 +215,7 @@ impl Action {
         Schedule::parse_mute(&format!("cron({recurrence})"), zone).map(Some)
     }
 
-    /// The first time of its recurrence after this one, up to its `EndTime`.
+    /// Returns the action's first recurrence after `time`, or `None` if there is none up to its `EndTime`.
     pub fn after(&self, schedule: &Schedule, time: Timestamp) -> Option<Timestamp> {
         let end = self.spec.end_time.as_ref().map(Timestamp::from_message);
         schedule.next(time, time).filter(|next| end.is_none_or(|end| *next <= end))

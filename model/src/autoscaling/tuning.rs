@@ -1,41 +1,42 @@
-//! Berth's own settings of a group. They are tags, so that every AWS tool can set them.
+//! Berth-specific settings of an Auto Scaling group. They are stored as tags, so that every AWS tool can set them.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Selects the group's driver.
+/// The tag that selects the group's machine driver.
 pub const DRIVER_TAG: &str = "berth:driver";
-/// `true` makes the group grow for Fargate tasks.
+/// If this tag is `true`, the group scales out for Fargate tasks.
 pub const FARGATE_TAG: &str = "berth:fargate";
-/// See [`Tuning::idle`].
+/// The tag that sets [`Tuning::idle`], the time before an empty machine is removed.
 pub const IDLE_TAG: &str = "berth:idle-seconds";
-/// See [`Tuning::settle`].
+/// The tag that sets [`Tuning::settle`], the minimum time before a new machine is removed.
 pub const SETTLE_TAG: &str = "berth:settle-seconds";
-/// See [`Tuning::consolidation`]. `off` disables it.
+/// The tag that sets the [`Tuning::consolidation`] delay. The value `off` disables consolidation.
 pub const CONSOLIDATION_TAG: &str = "berth:consolidation-seconds";
-/// See [`Tuning::drain`].
+/// The tag that sets [`Tuning::drain`], the timeout for draining a machine.
 pub const DRAIN_TAG: &str = "berth:drain-seconds";
-/// See [`Tuning::join`].
+/// The tag that sets [`Tuning::join`], the timeout for a new machine to join.
 pub const JOIN_TAG: &str = "berth:join-seconds";
-/// See [`Tuning::unhealthy`].
+/// The tag that sets [`Tuning::unhealthy`], the time before a lost host's machine is replaced.
 pub const UNHEALTHY_TAG: &str = "berth:unhealthy-seconds";
 
-/// AWS lets a terminating instance drain for 48 hours.
+/// The maximum value of every duration tag. AWS lets a terminating instance drain for 48 hours.
 const LONGEST_S: u64 = 48 * 3600;
 
-/// See the module.
+/// The Berth-specific settings of an Auto Scaling group, parsed from its `berth:` tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tuning {
-    /// Whether it grows for Fargate tasks.
+    /// Whether the group scales out for Fargate tasks.
     pub backs_fargate: bool,
     /// How long a machine must be empty before managed scaling removes it.
     pub idle: Duration,
-    /// How long managed scaling leaves a new machine alone.
+    /// How long a new machine must be in service before managed scaling may remove it.
     pub settle: Duration,
-    /// How long a machine's tasks must fit on the others before they are moved.
+    /// How long a machine's tasks must fit on the other machines before they are moved there. `None` disables
+    /// consolidation.
     pub consolidation: Option<Duration>,
-    /// When the tasks that are left on a draining machine are stopped.
+    /// How long a machine may drain before its remaining tasks are stopped.
     pub drain: Duration,
     /// How long a machine may take to join after it was created.
     pub join: Duration,
@@ -60,7 +61,7 @@ impl Default for Tuning {
 // === impl Tuning ===
 
 impl Tuning {
-    /// Reads the `berth:` tags among these. The error is a sentence for the caller.
+    /// Parses the settings from a group's `berth:` tags, and ignores other tags. The error is a user-facing message.
     pub fn of<'a>(tags: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
         let mut tuning = Self::default();
         for (key, value) in tags.into_iter().filter(|(key, _)| key.starts_with("berth:")) {

@@ -1,6 +1,7 @@
-//! The requests of the EC2 Auto Scaling API.
+//! Validates the requests of the EC2 Auto Scaling API.
 //!
-//! Most errors are `ValidationError`, as on AWS. Terraform matches on the texts "not found" and "not part of Auto Scaling group".
+//! Most errors are `ValidationError`, as on AWS. Terraform matches on the texts "not found" and "not part of Auto
+//! Scaling group".
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -25,17 +26,17 @@ pub mod tag;
 
 pub use launch::referenced_template;
 
-/// Items of a page unless the request sets `MaxRecords`. Source: EC2 Auto Scaling API.
+/// The page size if the request does not set `MaxRecords`. Source: EC2 Auto Scaling API.
 const DEFAULT_RECORDS: usize = 50;
 
-/// The group with this name.
+/// Returns the Auto Scaling group with this name, or a "not found" error.
 pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a Group, ApiError> {
     view.asg().group(name).map(AsRef::as_ref).ok_or_else(|| {
         ApiError::invalid(format!("AutoScalingGroup name not found - AutoScalingGroup '{name}' not found"))
     })
 }
 
-/// Reads `NextToken` and `MaxRecords`.
+/// Parses the paging parameters `NextToken` and `MaxRecords`.
 pub fn bounds(next_token: Option<&str>, max_records: Option<i32>) -> Result<Bounds, ApiError> {
     if let Some(count) = max_records {
         number("MaxRecords", count, 1..=page::MAX_RESULTS.unsigned_abs())?;
@@ -44,7 +45,7 @@ pub fn bounds(next_token: Option<&str>, max_records: Option<i32>) -> Result<Boun
         .map_err(|_| ApiError::new(Exception::InvalidNextToken, "The NextToken is not valid."))
 }
 
-/// The group with this name, unless it is being deleted.
+/// Returns the group with this name, or an error if it does not exist or is being deleted.
 fn changeable<'a>(name: &str, view: &'a State) -> Result<&'a Group, ApiError> {
     let group = find(name, view)?;
     if group.is_deleting {

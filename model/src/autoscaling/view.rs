@@ -1,4 +1,4 @@
-//! Queries about groups and their machines.
+//! Read-only queries on Auto Scaling groups and their machines.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub fn arn(group: &Group, view: &State) -> String {
     )
 }
 
-/// The machine of a container instance.
+/// Returns the Auto Scaling machine behind a container instance, if there is one.
 pub fn machine_of(view: &State, instance: InstanceId) -> Option<&Arc<Machine>> {
     let name = view.instance(instance)?.spec.ec2_instance_id();
     view.asg().machine(name).filter(|machine| machine.instance == Some(instance))
@@ -39,7 +39,7 @@ pub fn is_connected(view: &State, machine: &Machine) -> bool {
     host(view, machine).is_some_and(|instance| instance.connected)
 }
 
-/// The tasks of a machine that have not stopped, without those of daemons.
+/// Returns the tasks on a machine that have not stopped, excluding daemon tasks.
 pub fn tasks<'a>(view: &'a State, machine: &Machine) -> impl Iterator<Item = &'a Task> + use<'a> {
     let all = machine.instance.into_iter().flat_map(move |instance| view.tasks_on(instance));
     all.map(AsRef::as_ref).filter(move |task| !task.is_stopped() && !is_daemon(view, task))
@@ -50,7 +50,8 @@ pub(super) fn is_daemon(view: &State, task: &Task) -> bool {
     task.service().and_then(|key| view.service(&key)).is_some_and(|service| service.is_daemon())
 }
 
-/// How a group is scaled: by its capacity provider's settings. One that backs Fargate always has managed scaling.
+/// Returns a group's scaling settings, which come from its capacity provider. A group that backs Fargate always has
+/// managed scaling.
 pub fn settings(view: &State, group: &Group) -> Settings {
     let provider = capacity_provider::of_group(view, &group.name).map(capacity_provider::settings);
     let mut settings = provider.unwrap_or(Settings {
@@ -66,18 +67,19 @@ pub fn settings(view: &State, group: &Group) -> Settings {
     settings
 }
 
-/// Whether waiting tasks and idle machines determine the group's size.
+/// Returns whether the group uses managed scaling, in which waiting tasks and idle machines determine its size.
 pub fn is_managed(view: &State, group: &Group) -> bool {
     settings(view, group).is_scaling
 }
 
-/// Whether a machine is protected from scale-in. With managed termination protection it is exactly while it has tasks.
+/// Returns whether a machine is protected from scale-in. With managed termination protection, a machine is protected
+/// exactly while it has tasks.
 pub fn is_protected(view: &State, machine: &Machine) -> bool {
     let is_managed = view.asg().group(&machine.group).is_some_and(|group| settings(view, group).protects);
     if is_managed { tasks(view, machine).next().is_some() } else { machine.is_protected }
 }
 
-/// The persistent volume or the protected task that forbids the removal of a machine, as a sentence.
+/// Returns a message naming the persistent volume or protected task that prevents a machine's removal, if there is one.
 pub fn pinned_by(view: &State, machine: &Machine, now: Timestamp) -> Option<String> {
     let instance = host(view, machine)?;
     if let Some(volume) = view.volumes().find(|volume| volume.host == Some(instance.id)) {

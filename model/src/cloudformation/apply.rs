@@ -1,4 +1,4 @@
-//! Applies the commands of stacks. The edits are made on a copy, so a rejection changes nothing.
+//! Applies stack commands. The edits are made on a copy of the stack, so a rejected command changes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::command::{Rejection, Reply};
 use crate::core::error::{ApiError, Exception, StackError};
 use crate::core::time::Timestamp;
 
-/// A stack under change.
+/// The copy of a stack to which a command's edits are applied.
 struct Draft<'a> {
     stack: Stack,
     tables: &'a Tables,
@@ -24,7 +24,7 @@ struct Draft<'a> {
 }
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
-    // Clients drop events that are older than their request.
+    // Clients ignore stack events that are older than their request, so event times must not go backwards.
     let now = context.now.max(context.shared.newest);
     let tables = &context.state.stacks;
     let mut draft = Draft { stack: original(command, tables, now)?, tables, now };
@@ -48,7 +48,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// The stack that the command was decided from, if it is still that.
+/// Returns the stack to edit, which is a new one for `Origin::Absent`. Rejects the command if the stack does not match
+/// its `origin` any more.
 fn original(command: &Command, tables: &Tables, now: Timestamp) -> Result<Stack, Rejection> {
     let existing = || {
         let found = tables.stack(&command.stack).filter(|stack| stack.status != Status::DeleteComplete);
@@ -101,7 +102,7 @@ fn exceeded(message: String) -> Rejection {
     ApiError::new(Exception::LimitExceeded, message).into()
 }
 
-/// What is retained of a deleted stack.
+/// Reduces a deleted stack to the parts that are retained for describing it.
 fn emptied(stack: Stack) -> Stack {
     let events = stack.events.skip(stack.events.len().saturating_sub(EVENTS));
     let (definition, stable, sealed_key) = (None, None, Vec::new());
@@ -194,7 +195,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// An export may have changed since the definition was evaluated.
+    /// Rejects a definition if an export that it imports has changed since the definition was evaluated.
     fn check_imports(&self, definition: &Definition) -> Result<(), Rejection> {
         let is_current =
             |name: &str, value: &str| self.tables.export(name).is_some_and(|(_, it)| it.value == value);
@@ -283,7 +284,8 @@ impl Draft<'_> {
         let number = stack.events.last().map_or(1, |last| last.number + 1);
         let operation = stack.operation.as_ref().map(|it| (it.id.clone(), it.client_token.clone()));
         stack.events.push_back(Arc::new(Event { number, at: self.now, operation, ..event }));
-        // One at a time, so that a stack which loses its resources does not lose their events.
+        // Drop at most one old event per new event. The limit shrinks as resources are deleted, and their events must
+        // not be dropped all at once.
         if stack.events.len() > EVENTS + EVENTS_PER_RESOURCE * (stack.resources.len() + stack.retired.len()) {
             stack.events.pop_front();
         }

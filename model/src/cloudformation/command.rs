@@ -8,32 +8,31 @@ use super::resource::{Resource, Retired};
 use super::stack::{ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, Status};
 use crate::core::id::Generation;
 
-/// A change of one stack.
+/// A list of edits to one stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// The ARN of the stack.
     pub stack: String,
-    /// The state that the change was decided from.
+    /// The stack state on which the edits are based. The command is rejected if the stack differs.
     pub origin: Origin,
-    /// The changes, in order.
+    /// The edits, which are applied in order.
     pub edits: Vec<Edit>,
 }
 
-/// The state that a command was decided from.
+/// The precondition of a command: the state of the stack when the command was built.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    /// There was no stack of this name. It is created in `REVIEW_IN_PROGRESS`.
+    /// No stack had this name. The command creates the stack in `REVIEW_IN_PROGRESS`.
     Absent {
-        /// Its name.
         name: String,
-        /// Its encrypted data key.
+        /// The new stack's encrypted data key.
         sealed_key: Vec<u8>,
-        /// The stacks that it is nested in.
+        /// The ARNs of the stacks that the new stack is nested in, the root first.
         ancestors: Vec<String>,
     },
-    /// The stack had this generation.
+    /// The stack had this generation when the command was built.
     Generation(Generation),
-    /// This operation was in this phase. Its progress does not matter.
+    /// The operation with this id was in this phase. Progress within the phase is ignored.
     Operation(String, Phase),
 }
 
@@ -42,24 +41,25 @@ pub enum Origin {
 pub enum Edit {
     /// Starts an operation.
     Begin(Box<Begin>),
-    /// Ends the current phase early for this reason, and changes what follows.
+    /// Ends the operation's current phase early with this reason, and optionally overrides its `on_failure`.
     Stop(String, Option<OnFailure>),
-    /// Moves the operation to a phase. A rollback makes the stable definition the stack's again.
+    /// Moves the operation to a phase. Entering `Rollback` restores the stack's `stable` definition.
     Phase(Phase),
-    /// Sets the status, with an event. `DELETE_COMPLETE` deletes the stack.
+    /// Sets the stack's status and reason, and records an event. `DELETE_COMPLETE` deletes the stack.
     Status(Status, Option<String>),
-    /// Makes the result of the operation final: nothing can be rolled back, and what the definition lacks is retired.
+    /// Makes the operation's result final: it cannot be rolled back afterwards, and resources that are not in `keep`
+    /// are retired.
     Commit {
-        /// The logical ids that stay.
+        /// The logical ids of the resources that remain in the stack.
         keep: Vec<String>,
     },
     /// Sets the outputs.
     Outputs(Vec<Output>),
-    /// Adds or replaces a resource, retired or not.
+    /// Adds or replaces a resource, either in the current resources or in those waiting for cleanup.
     Put(Arc<Resource>),
-    /// Retires the resource with this logical id.
+    /// Retires the resource with this logical id, which queues it for cleanup.
     Retire(String, Retired),
-    /// Removes the retired resource with this token.
+    /// Removes the resource with this token from the resources that are waiting for cleanup.
     Forget(String),
     /// Adds an event.
     Event(Event),
@@ -71,24 +71,23 @@ pub enum Edit {
     RemoveChangeSet(String),
 }
 
-/// The start of an operation.
+/// The parameters for starting a stack operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Begin {
-    /// The operation.
     pub operation: Operation,
-    /// The stack's service role from now on.
+    /// The service role that the stack uses from this operation on.
     pub role_arn: Option<String>,
-    /// The new definition.
+    /// The source of the stack's new definition.
     pub source: Source,
 }
 
-/// Where the definition of an operation comes from.
+/// The source of the stack definition that an operation applies.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Source {
-    /// The stack's stays.
+    /// The stack's current definition.
     Unchanged,
-    /// The request.
+    /// A definition that was passed in the request.
     Given(Arc<Definition>),
-    /// The change set with this ARN.
+    /// The definition of the change set with this ARN.
     ChangeSet(String),
 }

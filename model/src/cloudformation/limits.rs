@@ -1,16 +1,18 @@
-//! Limits of stacks. Those of a template are in `berth_stack::limits`.
+//! Limits on stacks. The limits on a template are in `berth_stack::limits`.
 
-/// Stacks in a region. More are rejected.
+/// The maximum number of stacks in a region. Further stacks are rejected.
 pub const STACKS: usize = 500;
-/// Change sets of a stack. One more replaces the oldest that failed, or is rejected.
+/// The maximum number of change sets of a stack. A further one replaces the oldest failed change set, or is rejected if
+/// none has failed.
 pub const CHANGE_SETS: usize = 20;
-/// The templates and parameters of all stacks and change sets in a region, which every controller has in memory. More is rejected.
+/// The maximum total size of the templates and parameters of a region's stacks and change sets, which every controller
+/// holds in memory. Requests that would exceed it are rejected.
 pub const STORED_BYTES: usize = 64 << 20;
-/// Deleted stacks that can still be described. The oldest makes room.
+/// The number of deleted stacks that can still be described. The oldest is dropped first.
 pub const DELETED_STACKS: usize = 50;
-/// The events that every stack retains. The oldest makes room.
+/// The base number of events that a stack retains. The oldest is dropped first.
 pub const EVENTS: usize = 200;
-/// The events that a stack retains in addition for each resource, so that those of one operation are complete.
+/// The additional events that a stack retains per resource, so that all events of one operation fit.
 pub const EVENTS_PER_RESOURCE: usize = 6;
-/// The reason of a status. A longer one is cut.
+/// The maximum length of a status reason. A longer reason is truncated.
 pub const REASON_BYTES: usize = 4096;

@@ -7,77 +7,75 @@ use serde::{Deserialize, Serialize};
 use super::stack::Sealed;
 use crate::core::time::Timestamp;
 
-/// One physical resource, or the attempt to create it.
+/// One physical resource of a stack, or the attempt to create it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
-    /// Its name in the template.
+    /// The resource's name in the template.
     pub logical_id: String,
-    /// Its type.
     pub type_name: String,
-    /// Identifies it from before its creation, and is part of generated names.
+    /// A unique token that is assigned before the resource is created. It is part of generated names.
     pub token: String,
-    /// What was created.
+    /// The physical resource; `None` until it has been created.
     pub physical: Option<Physical>,
-    /// The properties of the last step, as JSON. Dynamic references are not resolved.
+    /// The properties that the last step used, as JSON. Dynamic references are not resolved.
     pub properties: Sealed,
-    /// The stack's tags in the last step.
+    /// The stack tags that the last step used.
     pub tags: BTreeMap<String, String>,
-    /// The properties and tags before an update that has not completed.
+    /// The previous properties and tags, while an update has not completed.
     pub before: Option<(Sealed, BTreeMap<String, String>)>,
-    /// Logical ids of the resources that are deleted after it.
+    /// The logical ids of the resources that this resource depends on. They are deleted after it.
     pub depends_on: Vec<String>,
-    /// Its `DeletionPolicy`.
+    /// The resource's `DeletionPolicy`.
     pub deletion_policy: Policy,
-    /// Its `UpdateReplacePolicy`.
+    /// The resource's `UpdateReplacePolicy`.
     pub replace_policy: Policy,
-    /// The id of the operation that made its last step.
+    /// The id of the stack operation that ran the resource's last step.
     pub operation: String,
-    /// Whether it has been part of an operation that succeeded.
+    /// Whether the resource has been part of a stack operation that succeeded.
     pub is_committed: bool,
-    /// Its status.
     pub status: ResourceStatus,
-    /// Why it failed, or what it waits for.
+    /// The status reason: why the resource failed, or what it is waiting for.
     pub reason: Option<String>,
-    /// When its status last changed.
+    /// When the status last changed.
     pub updated_at: Timestamp,
     /// The step in progress.
     pub step: Option<Step>,
-    /// Why it is no longer the resource of its logical id.
+    /// Why the resource was retired for cleanup; `None` while it is the current resource for its logical id.
     pub retired: Option<Retired>,
 }
 
-/// A resource that exists.
+/// The id and attributes of a resource that has been created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Physical {
-    /// Its physical id.
+    /// The physical id.
     pub id: String,
-    /// Its attributes, as a JSON object.
+    /// The resource's attributes, as a JSON object.
     pub attributes: Sealed,
 }
 
-/// What happens to a resource that its stack no longer needs.
+/// A `DeletionPolicy` or `UpdateReplacePolicy`: what happens to a resource when its stack does not need it any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {
-    /// It is deleted.
+    /// The resource is deleted.
     Delete,
-    /// It stays.
+    /// The resource is retained.
     Retain,
-    /// It stays, unless the operation that created it is rolled back.
+    /// The resource is retained, unless the operation that created it is rolled back.
     RetainExceptOnCreate,
 }
 
-/// Why a resource waits for the cleanup.
+/// The reason why a resource is waiting for cleanup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retired {
-    /// It was replaced, and a rollback would restore it.
+    /// The resource was replaced, and a rollback would restore it.
     Previous,
-    /// It was replaced for good.
+    /// The resource was replaced, and the replacement is final.
     Replaced,
-    /// The template no longer has it, or the stack is being deleted.
+    /// The resource was removed from the template, or the stack is being deleted.
     Removed,
 }
 
-/// What a step does.
+/// The kind of change that a step or an operation makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verb {
     Create,
@@ -94,16 +92,15 @@ pub enum ResourceStatus {
     DeleteSkipped,
 }
 
-/// A step that was recorded and has not ended.
+/// A step on a resource that has been recorded in the Raft log and has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// What is called next.
+    /// The method of the resource type that is called next.
     pub stage: Stage,
-    /// When it began.
     pub started_at: Timestamp,
 }
 
-/// Which method of the resource's type a step calls.
+/// The method of the resource type that a step calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     Create,
@@ -115,7 +112,7 @@ pub enum Stage {
 // === impl ResourceStatus ===
 
 impl ResourceStatus {
-    /// As AWS spells it.
+    /// Returns the status as AWS spells it.
     pub fn name(self) -> String {
         let (verb, state) = match self {
             Self::InProgress(verb) => (verb, "IN_PROGRESS"),

@@ -10,51 +10,48 @@ use super::resource::{Resource, Verb};
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 
-/// A text that is encrypted with the data key of its stack.
+/// Text that is encrypted with the data key of its stack.
 pub type Sealed = bytes::Bytes;
 
-/// A stack.
+/// A CloudFormation stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stack {
-    /// Its name.
     pub name: String,
-    /// Its ARN.
+    /// The stack's ARN.
     pub id: String,
-    /// Counts its changes, except those of its change sets.
+    /// Incremented by every change to the stack, except adding or removing a change set.
     pub generation: Generation,
-    /// Its data key, encrypted with the sealing key.
+    /// The stack's data key, encrypted with the sealing key.
     pub sealed_key: Vec<u8>,
-    /// The ARNs of the stacks that it is nested in, the root first.
+    /// The ARNs of the stacks that this stack is nested in, the root first.
     pub ancestors: Vec<String>,
-    /// Its status.
     pub status: Status,
-    /// Why.
+    /// The reason for the status.
     pub reason: Option<String>,
-    /// When it was created.
     pub created_at: Timestamp,
     /// When the last update began.
     pub updated_at: Option<Timestamp>,
-    /// When its deletion began.
+    /// When the deletion began.
     pub deleted_at: Option<Timestamp>,
     /// Whether termination protection is on.
     pub is_protected: bool,
-    /// The service role of its operations.
+    /// The service role that the stack's operations use.
     pub role_arn: Option<String>,
-    /// What it is, or is becoming. `None` in `REVIEW_IN_PROGRESS`.
+    /// The current definition, or the definition that is being applied. `None` in `REVIEW_IN_PROGRESS`.
     pub definition: Option<Arc<Definition>>,
-    /// What a rollback returns to, while an update has not completed.
+    /// The definition that a rollback restores. Only set while an update has not completed.
     pub stable: Option<Arc<Definition>>,
-    /// Its newest operation. It is in progress unless its phase is [`Phase::Done`].
+    /// The latest operation. It is in progress unless its phase is [`Phase::Done`].
     pub operation: Option<Arc<Operation>>,
-    /// By logical id.
+    /// The current resources, by logical id.
     pub resources: OrdMap<String, Arc<Resource>>,
-    /// The resources that wait for a cleanup, by token.
+    /// The replaced or removed resources that are waiting for cleanup, by token.
     pub retired: OrdMap<String, Arc<Resource>>,
     /// The outputs of the last operation that succeeded.
     pub outputs: Arc<Vec<Output>>,
-    /// Oldest first.
+    /// The stack's events, oldest first.
     pub events: Vector<Arc<Event>>,
-    /// By name.
+    /// The change sets, by name.
     pub change_sets: OrdMap<String, Arc<ChangeSet>>,
 }
 
@@ -81,12 +78,12 @@ pub enum Status {
     UpdateRollbackComplete,
 }
 
-/// A template with all that its evaluation needs, so that it has the same result in a rollback.
+/// A template with all inputs of its evaluation, so that it evaluates to the same result in a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
-    /// The template as it was given.
+    /// The template as the caller submitted it.
     pub template: Sealed,
-    /// The parameters and the results of lookups, as JSON.
+    /// The parameter values and the results of the template's lookups, as JSON.
     pub inputs: Sealed,
     /// The template's description.
     pub description: Option<String>,
@@ -94,38 +91,38 @@ pub struct Definition {
     pub tags: BTreeMap<String, String>,
     /// The capabilities that the caller acknowledged.
     pub capabilities: Vec<String>,
-    /// The values of the exports that it imports, by name.
+    /// The values of the exports that the template imports, by export name.
     pub imports: BTreeMap<String, String>,
 }
 
-/// A creation, update or deletion, with its rollback.
+/// The creation, update or deletion of a stack, including its rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// A UUID.
+    /// The operation's id, a UUID.
     pub id: String,
-    /// What was requested.
+    /// Whether the operation creates, updates or deletes the stack.
     pub verb: Verb,
-    /// How far it is.
     pub phase: Phase,
-    /// The principal of its calls, in the controller's form.
+    /// The principal that makes the operation's API calls, as serialised by the controller.
     pub actor: String,
     /// The client's request token.
     pub client_token: Option<String>,
-    /// What follows a failure.
+    /// The action to take if the operation fails.
     pub on_failure: OnFailure,
-    /// Whether a rollback deletes new resources whatever their deletion policy.
+    /// Whether a rollback deletes newly created resources regardless of their deletion policy.
     pub retains_except_on_create: bool,
-    /// Logical ids that a rollback skips, or a deletion retains.
+    /// The logical ids of the resources that a rollback skips, or that a deletion retains.
     pub skipped: BTreeSet<String>,
     /// Whether a deletion retains resources that fail to delete.
     pub is_forced: bool,
-    /// Whether retained resources with custom names are adopted if they exist.
+    /// Whether an existing resource is imported instead of created, if the template gives it a custom name and retains
+    /// it.
     pub may_import: bool,
-    /// The timeout of a creation.
+    /// The timeout for creating the stack.
     pub timeout_minutes: Option<u32>,
-    /// The operation of the parent stack whose outcome it waits for before its cleanup.
+    /// For a nested stack, the parent stack's operation. Cleanup waits for the outcome of that operation.
     pub parent: Option<String>,
-    /// Why the current phase ends early. No step starts once this is set.
+    /// The reason why the current phase is ending early. No further step starts once this is set.
     pub stop: Option<String>,
 }
 
@@ -134,134 +131,127 @@ pub struct Operation {
 pub enum Phase {
     /// Resources are created and updated.
     Apply,
-    /// They are returned to the stable definition.
+    /// Resources are restored to the stack's `stable` definition.
     Rollback,
     /// A nested stack waits for its parent, which may still roll back.
     Hold,
-    /// Retired resources are deleted.
+    /// Replaced and removed resources are deleted.
     Cleanup,
-    /// It has ended.
+    /// The operation has finished.
     Done,
 }
 
-/// What follows a failure.
+/// The action to take when a stack operation fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnFailure {
-    /// A rollback.
+    /// Rolls the operation back.
     Rollback,
-    /// Nothing.
+    /// Leaves the stack as it is.
     DoNothing,
-    /// The deletion of the stack.
+    /// Deletes the stack.
     Delete,
 }
 
 /// An output of a stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Output {
-    /// Its name in the template.
+    /// The output's name in the template.
     pub key: String,
-    /// Its value.
     pub value: String,
-    /// Its description.
     pub description: Option<String>,
-    /// The name by which other stacks import it.
+    /// The name by which other stacks import the output, if it is exported.
     pub export: Option<String>,
 }
 
 /// An event of a stack or of one of its resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Counts the stack's events. Set when it is applied, as are the time and the operation.
+    /// The event's sequence number in its stack. `apply` sets this field, `at` and `operation`.
     pub number: u64,
-    /// When.
     pub at: Timestamp,
-    /// The id of the operation, and its client's request token.
+    /// The id and the client request token of the stack operation.
     pub operation: Option<(String, Option<String>)>,
-    /// The logical id, or the name of the stack.
+    /// The resource's logical id, or the stack's name for an event of the stack itself.
     pub logical_id: String,
-    /// The physical id, if there is one.
+    /// The physical id; empty if the resource has none.
     pub physical_id: String,
-    /// The type.
+    /// The resource type.
     pub type_name: String,
     /// The status, as AWS spells it.
     pub status: String,
-    /// Why.
+    /// The reason for the status.
     pub reason: Option<String>,
 }
 
-/// A change set. An operation on the stack removes all but the one that it executes.
+/// A change set. Starting an operation removes all of the stack's change sets, except the one being executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSet {
-    /// Its name.
     pub name: String,
-    /// Its ARN.
+    /// The change set's ARN.
     pub id: String,
-    /// Its description.
     pub description: Option<String>,
-    /// The client's token.
+    /// The client's idempotency token.
     pub client_token: Option<String>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// What the stack would be.
+    /// The definition that the stack has after the change set is executed.
     pub definition: Arc<Definition>,
     /// The service role.
     pub role_arn: Option<String>,
-    /// Its `OnStackFailure`.
+    /// The `OnStackFailure` parameter.
     pub on_failure: Option<OnFailure>,
-    /// Its `ImportExistingResources`.
+    /// The `ImportExistingResources` parameter.
     pub may_import: bool,
-    /// What would change.
+    /// The resource changes that executing the change set would make.
     pub changes: Vec<PlannedChange>,
-    /// Why it cannot be executed.
+    /// The reason why the change set cannot be executed, if it failed.
     pub failure: Option<String>,
-    /// The id of the operation that executes it.
+    /// The id of the stack operation that executes the change set.
     pub executed_by: Option<String>,
 }
 
-/// What a change set would do to one resource.
+/// The change that a change set would make to one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedChange {
     /// The resource's name in the template.
     pub logical_id: String,
-    /// Its physical id, if it exists.
+    /// The physical id, if the resource exists.
     pub physical_id: Option<String>,
-    /// Its type.
     pub type_name: String,
-    /// Whether it is added, modified or removed.
+    /// Whether the resource is added, modified or removed.
     pub verb: Verb,
-    /// The properties that change, and whether each replaces the resource.
+    /// The properties that change, and whether each change requires replacing the resource.
     pub properties: Vec<(String, Replacement)>,
     /// Whether the stack's tags change.
     pub has_new_tags: bool,
-    /// Whether the old resource is retained, if it is removed or replaced.
+    /// Whether the old resource is retained when it is removed or replaced.
     pub is_retained: bool,
 }
 
-/// Whether a change replaces a resource.
+/// Whether a property change requires replacing the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Replacement {
-    /// It does not.
+    /// The resource is updated in place.
     Never,
-    /// It depends on a value that is not known yet.
+    /// Replacement depends on a value that is not known yet.
     Conditional,
-    /// It does.
+    /// The resource is replaced.
     Always,
 }
 
 // === impl Stack ===
 
 impl Stack {
-    /// The associated data of the encryption of a stack's data key and of its texts.
+    /// Returns the associated data (AAD) for encrypting the data key and the sealed texts of the stack `name`.
     pub fn seal_of(name: &str) -> String {
         format!("stack:{name}")
     }
 
-    /// The operation in progress.
+    /// Returns the operation in progress, if any.
     pub fn running(&self) -> Option<&Arc<Operation>> {
         self.operation.as_ref().filter(|operation| operation.phase != Phase::Done)
     }
 
-    /// The size of its templates and parameters, those of its change sets included.
+    /// Returns the size of the stack's templates and parameters, including those of its pending change sets.
     pub fn stored_bytes(&self) -> usize {
         let pending = self.change_sets.values().filter(|set| set.executed_by.is_none());
         let all = self.definition.iter().chain(&self.stable).chain(pending.map(|set| &set.definition));
@@ -272,7 +262,7 @@ impl Stack {
 // === impl Definition ===
 
 impl Definition {
-    /// The size of its template and parameters.
+    /// Returns the size of the template and the parameters.
     pub fn stored_bytes(&self) -> usize {
         self.template.len() + self.inputs.len()
     }
@@ -281,7 +271,7 @@ impl Definition {
 // === impl Status ===
 
 impl Status {
-    /// As AWS spells it.
+    /// Returns the status as AWS spells it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ReviewInProgress => "REVIEW_IN_PROGRESS",
@@ -305,7 +295,7 @@ impl Status {
         }
     }
 
-    /// Whether a stack in this status can be updated.
+    /// Returns whether a stack in this status can be updated.
     pub const fn allows_update(self) -> bool {
         matches!(
             self,

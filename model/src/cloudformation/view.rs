@@ -1,4 +1,4 @@
-//! Queries on stacks, and the rules of exports.
+//! Read-only queries on stacks, and the checks on their exports.
 
 use super::{Output, Stack, Tables};
 use crate::command::Command;
@@ -8,7 +8,7 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// CloudFormation stacks.
+    /// Returns the region's CloudFormation stacks.
     pub fn stacks(&self) -> &Tables {
         &self.stacks
     }
@@ -20,18 +20,19 @@ impl From<super::Command> for Command {
     }
 }
 
-/// A `ValidationError`.
+/// Returns a `ValidationError` with this message.
 pub fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(StackError::Validation.into(), message)
 }
 
-/// The ARN of a stack or change set. `kind` is `stack` or `changeSet`.
+/// Returns the ARN of a stack or change set. `kind` is `stack` or `changeSet`.
 pub fn arn(kind: &str, name: &str, uuid: &str, view: &State) -> String {
     let scope = view.scope();
     format!("arn:{}:cloudformation:{}:{}:{kind}/{name}/{uuid}", scope.partition, scope.region, scope.account)
 }
 
-/// Why a stack cannot have these exports, given as names with their values where these are known.
+/// Returns a message for each conflict that prevents `stack` from having `exports`. Each export is a name and, if it is
+/// known, a value.
 pub fn export_conflicts(
     stack: Option<&Stack>,
     exports: &[(&str, Option<&str>)],
@@ -66,7 +67,7 @@ pub fn export_conflicts(
     conflicts
 }
 
-/// The exports among outputs, as [`export_conflicts`] takes them.
+/// Returns the exported outputs in the form that [`export_conflicts`] takes.
 pub fn exports_of(outputs: &[Output]) -> Vec<(&str, Option<&str>)> {
     outputs
         .iter()

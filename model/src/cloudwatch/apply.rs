@@ -1,4 +1,4 @@
-//! Alarms.
+//! Applies the commands for alarms, mute rules and dashboards.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// Void unless its generation is the next. How it is stays.
+/// Creates or replaces an alarm, and preserves its state. Rejects the command unless it has the next generation.
 fn put(context: &mut Context<'_>, alarm: &Alarm) -> Reply {
     let known = context.state.cloudwatch.alarms.get(&alarm.name);
     let current = known.map_or(0, |known| known.generation);
@@ -77,14 +77,14 @@ fn put(context: &mut Context<'_>, alarm: &Alarm) -> Reply {
     APPLIED
 }
 
-/// Whether an alarm is in another state now.
+/// Applies a state transition. Returns whether the alarm changed.
 fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
     let known = context.state.cloudwatch.alarms.get(&transition.alarm);
     let known = known.filter(|known| known.generation == transition.generation).cloned();
     let Some(known) = known.filter(|known| known.standing != transition.standing) else { return false };
     let (before, now) = (known.standing.state, transition.standing.state);
     let mut next = Alarm { standing: transition.standing.clone(), ..(*known).clone() };
-    // Only a change asks for actions, and only where they are wanted.
+    // Actions run only on a change of state, and only if they are enabled.
     if before == now && known.standing.since.is_some() {
         next.standing.done.clone_from(&known.standing.done);
         next.standing.since = known.standing.since;
@@ -108,7 +108,7 @@ fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
     true
 }
 
-/// What belongs to a state that is over says nothing any more.
+/// Records the outcome of an action, unless the alarm has left the state that triggered the action.
 fn note(context: &mut Context<'_>, deed: &Deed) -> Reply {
     if !close_action(context, &deed.alarm, deed.since, &deed.action)? {
         return UNCHANGED;
@@ -127,10 +127,11 @@ fn notify(context: &mut Context<'_>, notification: &Notification) -> Reply {
     let delivery = Delivery::new(token.clone(), target, body.as_str().into(), context.now);
     let (origin, outbox) =
         (Origin::Alarm { name: alarm.clone(), url: url.clone() }, &mut context.state.events.outbox);
-    // A retry of an earlier state must not arrive after this one.
+    // Drop pending deliveries: a retry for an earlier alarm state must not arrive after this notification.
     outbox.forget(&origin);
     let enqueued = outbox.enqueue(&origin, delivery, context.now);
-    // The results go to the alarm's history, so nothing has to be removed when the alarm changes.
+    // Delivery results go to the alarm's history. The outbox retains no status, so nothing has to be cleaned up when
+    // the alarm changes.
     outbox.forget_status(&origin);
     if let Err(problem) = enqueued {
         record_action(context, alarm, url, &problem.message);
@@ -138,7 +139,7 @@ fn notify(context: &mut Context<'_>, notification: &Notification) -> Reply {
     APPLIED
 }
 
-/// Marks an action as done. Returns `false` if it was, or if the alarm has changed its state since.
+/// Marks an action as done. Returns `false` if it was already done, or if the alarm's state has changed after `since`.
 fn close_action(
     context: &mut Context<'_>,
     name: &str,
@@ -165,7 +166,7 @@ pub(crate) fn record_action(context: &mut Context<'_>, name: &str, action: &str,
     record(context, &alarm, "Action", summary, None);
 }
 
-/// Deployments that an alarm may end look at it.
+/// Marks the active services whose deployments monitor this alarm as changed, so that they are reconciled.
 fn wake(context: &mut Context<'_>, alarm: &str) {
     let services = context.state.services().filter(|service| {
         let configuration = service.spec.deployment_configuration.as_ref();

@@ -4,14 +4,14 @@
 
 use std::cell::Cell;
 
-/// What an evaluation may still compute. Once exceeded, every further charge fails.
+/// The number of data points that an evaluation may still compute. Once it is exceeded, every further charge fails.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
     left: Cell<Option<usize>>,
 }
 
-/// The evaluation needs more than its budget.
+/// The error for an evaluation that exceeds its budget of data points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "The queries exceed the limit of {0} computed data points. Use a shorter time range, a longer period or fewer metrics."
@@ -21,7 +21,7 @@ pub struct Exceeded(usize);
 // === impl Budget ===
 
 impl Budget {
-    /// A budget of this many data points.
+    /// Creates a budget of `limit` data points.
     pub const fn new(limit: usize) -> Self {
         Self { limit, left: Cell::new(Some(limit)) }
     }
@@ -32,7 +32,7 @@ impl Budget {
         self.left.get().map(drop).ok_or(Exceeded(self.limit))
     }
 
-    /// Fails as [`Self::charge`] would, but takes nothing on success.
+    /// Checks that `points` are left, without deducting them. A failure exhausts the budget, as in [`Self::charge`].
     pub fn require(&self, points: usize) -> Result<(), Exceeded> {
         self.left.set(self.left.get().filter(|left| *left >= points));
         self.charge(0)

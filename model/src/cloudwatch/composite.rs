@@ -1,4 +1,5 @@
-//! The graph of composite alarms. Every walk visits an alarm once and does not recurse, however long the chains are.
+//! The dependency graph of composite alarms. Every traversal visits an alarm once and does not recurse, however long
+//! the chains are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::core::arn::Scope;
 // === impl Tables ===
 
 impl Tables {
-    /// Whether `wanted` is among these alarms or among those they depend on.
+    /// Returns whether `wanted` is one of `names`, or an alarm that they depend on directly or indirectly.
     pub fn reaches(&self, names: &[&str], wanted: &str, scope: &Scope) -> bool {
         let mut open: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut seen = BTreeSet::new();
@@ -26,7 +27,7 @@ impl Tables {
         false
     }
 
-    /// The state that each composite alarm should have. One that depends on a cycle is left out.
+    /// Returns the state that each composite alarm should have. Alarms that depend on a cycle are omitted.
     pub fn composite_states(&self, scope: &Scope) -> BTreeMap<&str, AlarmState> {
         let rules: Vec<_> =
             self.alarms().filter_map(|alarm| Some((alarm.name.as_str(), rule(alarm, scope)?))).collect();

@@ -1,4 +1,4 @@
-//! Dashboards. Berth stores them for the tools that create them, and does not draw them.
+//! Dashboards. Berth stores them for the tools that create them, and does not render them.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,21 @@ use crate::core::arn::Scope;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 
-/// A dashboard.
+/// A CloudWatch dashboard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dashboard {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// JSON, as it was given.
+    /// The JSON body, as the caller submitted it.
     pub body: String,
-    /// When the body was last put.
+    /// When the body was last written.
     pub updated_at: Timestamp,
-    /// Tags by their keys.
     pub tags: BTreeMap<String, String>,
-    /// Counts its changes, from 1.
+    /// Starts at 1 and is incremented by every update.
     pub generation: Generation,
 }
 
-/// The ARN of a dashboard, which has no region.
+/// Returns the ARN of a dashboard. The ARN contains no region.
 pub fn arn(name: &str, scope: &Scope) -> String {
     format!("arn:{}:cloudwatch::{}:dashboard/{name}", scope.partition, scope.account)
 }
@@ -32,12 +31,11 @@ pub fn arn(name: &str, scope: &Scope) -> String {
 // === impl Tables ===
 
 impl Tables {
-    /// Every dashboard, by name.
+    /// Returns all dashboards, ordered by name.
     pub fn dashboards(&self) -> impl Iterator<Item = &Dashboard> {
         self.dashboards.values().map(AsRef::as_ref)
     }
 
-    /// A dashboard by its name.
     pub fn dashboard(&self, name: &str) -> Option<&Dashboard> {
         self.dashboards.get(name).map(AsRef::as_ref)
     }

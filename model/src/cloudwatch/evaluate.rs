@@ -1,62 +1,66 @@
-//! How an alarm is, by the newest figures of its metric. Source: CloudWatch user guide, "Configuring how alarms treat missing data".
+//! Determines an alarm's state from the latest data points of its metric. Source: CloudWatch user guide, "Configuring
+//! how alarms treat missing data".
 
 use serde::{Deserialize, Serialize};
 
-/// How an alarm is.
+/// The state of an alarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlarmState {
-    /// Nobody can tell.
+    /// There is not enough data to determine the state.
     #[default]
     InsufficientData,
-    /// All is well.
+    /// The alarm's condition is not met.
     Ok,
-    /// Something is not.
+    /// The alarm's condition is met.
     Alarm,
 }
 
-/// What a time without a figure counts as.
+/// The treatment of periods without a data point (`TreatMissingData`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Missing {
-    /// Older figures count in its place; without any nobody can tell.
+    /// Older data points are used instead. If there are none, the state is `INSUFFICIENT_DATA`.
     #[default]
     Missing,
-    /// Nothing: the alarm is as it was.
+    /// Missing data points are ignored. Without any data, the alarm stays in its current state.
     Ignore,
-    /// One past the threshold.
+    /// A missing data point counts as breaching the threshold.
     Breaching,
-    /// One that is not.
+    /// A missing data point counts as within the threshold.
     NotBreaching,
 }
 
-/// How a figure is past a threshold.
+/// The comparison by which a data point breaches a threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Comparison {
-    /// It is at least as high.
+    /// The value is greater than or equal to the threshold.
     AtLeast,
-    /// It is higher.
+    /// The value is greater than the threshold.
     Above,
-    /// It is lower.
+    /// The value is less than the threshold.
     Below,
-    /// It is at most as high.
+    /// The value is less than or equal to the threshold.
     AtMost,
 }
 
-/// So many figures of so many have to be past the threshold.
+/// The "M out of N" condition of an alarm: M of the last N data points must breach the threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need {
-    /// So many.
+    /// The number of data points that must breach the threshold (`DatapointsToAlarm`).
     pub breaching: u32,
-    /// Of so many.
+    /// The number of data points that are evaluated (`EvaluationPeriods`).
     pub of: u32,
 }
 
-/// Times that are looked at beyond those that an alarm names: a figure may come late. Source: as above, whose examples have five for three.
+/// The number of periods that are read in addition to an alarm's evaluation periods, because data points may arrive
+/// late. Source: CloudWatch user guide, "Configuring how alarms treat missing data", whose examples read five periods
+/// to evaluate three.
 pub const MORE: u32 = 2;
 
 // === impl Need ===
 
 impl Need {
-    /// How the alarm is. `breaches` says of each time whether its figure is past the threshold, the newest first; nothing where there is none.
+    /// Returns the alarm's new state, where `now` is its current state. `breaches` has an entry for each period, newest
+    /// first: whether its data point breaches the threshold, or `None` if the data point is missing.
     pub fn judge(self, breaches: &[Option<bool>], missing: Missing, now: AlarmState) -> AlarmState {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let real: Vec<bool> = breaches.iter().filter_map(|breach| *breach).collect();
@@ -77,7 +81,8 @@ impl Need {
         if found >= self.breaching || real.contains(&false) {
             return alarm_if(found >= self.breaching);
         }
-        // All that there are are past it, and they are too few. An old one is taken for those that are missing since.
+        // All available data points breach, but there are too few. If the oldest is old enough, the missing ones after
+        // it count as breaching.
         let oldest = breaches.iter().rposition(|breach| *breach == Some(true)).map(count);
         let is_old = oldest.is_some_and(|ago| ago >= self.breaching.saturating_sub(1));
         if missing == Missing::Missing && is_old { AlarmState::Alarm } else { now }
@@ -87,7 +92,7 @@ impl Need {
 // === impl Comparison ===
 
 impl Comparison {
-    /// Whether a figure is past the threshold.
+    /// Returns whether `value` breaches `threshold`.
     pub fn holds(self, value: f64, threshold: f64) -> bool {
         match self {
             Self::AtLeast => value >= threshold,
@@ -97,7 +102,7 @@ impl Comparison {
         }
     }
 
-    /// The one of this name in the API.
+    /// Parses a `ComparisonOperator` of the API.
     pub fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "GreaterThanOrEqualToThreshold" => Self::AtLeast,
@@ -108,7 +113,7 @@ impl Comparison {
         })
     }
 
-    /// As reasons have it: `was greater than the threshold`.
+    /// Returns the wording for state reasons, as in `was greater than the threshold`.
     pub const fn words(self) -> &'static str {
         match self {
             Self::AtLeast => "greater than or equal to",
@@ -122,7 +127,7 @@ impl Comparison {
 // === impl Missing ===
 
 impl Missing {
-    /// The one of this name in the API.
+    /// Parses a `TreatMissingData` value of the API.
     pub fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "" | "missing" => Self::Missing,
@@ -137,7 +142,7 @@ impl Missing {
 // === impl AlarmState ===
 
 impl AlarmState {
-    /// As the API spells it.
+    /// Returns the state as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InsufficientData => "INSUFFICIENT_DATA",
@@ -146,7 +151,7 @@ impl AlarmState {
         }
     }
 
-    /// The one of this name in the API.
+    /// Parses a `StateValue` of the API.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::InsufficientData, Self::Ok, Self::Alarm].into_iter().find(|state| state.as_str() == text)
     }
@@ -156,13 +161,15 @@ impl AlarmState {
 mod tests {
     use super::*;
 
-    /// The rows of the guide, and what follows from their rule. Newest right: `0` is good, `X` past the threshold, `-` missing.
+    /// The examples in the CloudWatch user guide, and cases that follow from its rule. The newest data point is on the
+    /// right: `0` is within the threshold, `X` is breaching and `-` is missing.
     #[test]
     fn an_alarm_is_as_the_guide_says() {
         use super::AlarmState::{Alarm, InsufficientData, Ok};
-        // Its state before, which nothing else is here.
+        // The alarm's previous state. As an expected result, it means that the state does not change.
         const KEEP: AlarmState = InsufficientData;
-        // of, breaching, points, and how it is with missing, ignore, breaching, notBreaching
+        // Columns: evaluation periods, data points to alarm, the data points, and the expected states for missing,
+        // ignore, breaching and notBreaching.
         let rows = [
             (3, 3, "0-X-X", [Ok, Ok, Ok, Ok]),
             (3, 3, "0----", [Ok, Ok, Ok, Ok]),

@@ -1,4 +1,4 @@
-//! How the samples of a metric are spread, which is kept of response times: percentiles come of it.
+//! Histograms of metric samples. They are stored for response times, and percentiles are computed from them.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use berth_proto::latency;
 
 use super::metric::Stats;
 
-/// Microseconds of a second.
+/// Microseconds per second.
 const MICROS: f64 = 1e6;
 
-/// How many samples are in each bucket of [`latency`].
+/// A histogram: the number of samples in each [`latency`] bucket.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Spread(pub BTreeMap<usize, f64>);
 
-/// Between what the durations of a bucket are, in seconds.
+/// Returns the lower and upper bound of a bucket, in seconds.
 #[expect(clippy::cast_precision_loss, reason = "minutes in microseconds")]
 fn bounds(bucket: usize) -> (f64, f64) {
     (latency::begin(bucket) as f64 / MICROS, latency::begin(bucket + 1) as f64 / MICROS)
@@ -22,14 +22,14 @@ fn bounds(bucket: usize) -> (f64, f64) {
 // === impl Spread ===
 
 impl Spread {
-    /// These samples and others.
+    /// Adds the samples of `other` to this histogram.
     pub fn add(&mut self, other: &Self) {
         for (bucket, count) in &other.0 {
             *self.0.entry(*bucket).or_default() += count;
         }
     }
 
-    /// What is known of samples that took so many seconds together.
+    /// Returns the statistics of the samples, given their `sum` in seconds. The minimum and maximum are bucket bounds.
     pub fn stats(&self, sum: f64) -> Stats {
         let (first, last) = (self.0.keys().next(), self.0.keys().next_back());
         let (min, max) =
@@ -37,7 +37,7 @@ impl Spread {
         Stats { count: self.0.values().sum(), sum, min, max }
     }
 
-    /// Below which value this percentage of them is.
+    /// Estimates the value below which `percent` per cent of the samples lie. Returns `None` if there are no samples.
     pub fn percentile(&self, percent: f64) -> Option<f64> {
         let all: f64 = self.0.values().sum();
         let (wanted, mut before) = (all * percent / 100.0, 0.0);

@@ -1,31 +1,37 @@
 //! The limits of CloudWatch, and what happens when each is reached.
 
-/// Alarms of a region; one more is refused. Source: CloudWatch quotas, which can be raised.
+/// The maximum number of alarms in a region; further alarms are rejected. Source: CloudWatch quotas, where it is
+/// adjustable.
 pub const ALARMS: usize = 5_000;
 
-/// Metrics and expressions that are evaluated together; more are rejected. Source: CloudWatch API, `GetMetricData`.
+/// The maximum number of metrics and expressions that are evaluated together; more are rejected. Source: CloudWatch
+/// API, `GetMetricData`.
 pub const METRIC_QUERIES: usize = 500;
 
-/// Data points that one page of GetMetricData may compute, about 100 MiB. Beyond it the page covers a shorter time range.
+/// The maximum number of data points that one page of GetMetricData may compute, about 100 MiB. A page that needs more
+/// covers a shorter time range.
 pub const POINTS_PER_REQUEST: usize = 4_000_000;
 
-/// Data points that one evaluation of an alarm or a scaling policy may compute; beyond it there is no result.
+/// The maximum number of data points that one evaluation of an alarm or a scaling policy may compute. An evaluation
+/// that needs more has no result.
 pub const POINTS_PER_EVALUATION: usize = 1_000_000;
 
-/// Rules of a region that mute alarms; one more is refused.
+/// The maximum number of alarm mute rules in a region; further rules are rejected.
 pub const MUTE_RULES: usize = 500;
 
-/// What became of the alarms of a region; older ones are forgotten.
+/// The maximum number of alarm history entries in a region; the oldest are dropped.
 pub const ALARM_HISTORY: usize = 5_000;
 
-/// Dashboards of a region; one more is rejected.
+/// The maximum number of dashboards in a region; further dashboards are rejected.
 pub const DASHBOARDS: usize = 500;
 
-/// The body of one dashboard; a larger one is rejected. It has to fit into a log entry.
+/// The maximum size of a dashboard body, which has to fit into a Raft log entry; a larger body is rejected.
 pub const DASHBOARD_BYTES: usize = 256 << 10;
 
-/// The bodies of all dashboards of a region, which every controller holds in memory; a body beyond it is rejected.
+/// The maximum total size of a region's dashboard bodies, which every controller holds in memory; a body that would
+/// exceed it is rejected.
 pub const ALL_DASHBOARDS_BYTES: usize = 16 << 20;
 
-/// How long the URL of an alarm action is retried. After that, the alarm's history shows the action as failed.
+/// How long delivery to the URL of an alarm action is retried. After that, the alarm's history shows the action as
+/// failed.
 pub const NOTIFICATION_AGE_SECONDS: u32 = 600;

@@ -1,6 +1,8 @@
-//! Metric math: figures that are computed from others. Source: CloudWatch user guide, "Using math expressions with CloudWatch metrics".
+//! Metric math: time series that are computed from other time series. Source: CloudWatch user guide, "Using math
+//! expressions with CloudWatch metrics".
 //!
-//! A figure that is missing in one of two series counts as 0 there; a division by 0 gives none.
+//! A data point that is missing from one of two series counts as 0 in that series. Division by 0 produces no data
+//! point.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,56 +16,57 @@ mod parse;
 
 pub use parse::{Expression, NoExpression};
 
-/// What an empty series costs, in data points.
+/// The budget cost of an empty series, in data points.
 const SERIES_COST: usize = 32;
 
-/// Figures by time.
+/// A time series: values by timestamp.
 pub type Series = BTreeMap<Timestamp, f64>;
 
-/// What an expression comes to.
+/// The result of a metric math expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A number.
+    /// A scalar.
     Number(f64),
-    /// A text, which functions take.
+    /// A string, which is only valid as a function argument.
     Text(String),
-    /// One figure at a time.
+    /// A single time series.
     Series(Named),
-    /// Several of them.
+    /// An array of time series.
     List(Vec<Named>),
 }
 
-/// A series and what it is called.
+/// A time series with its label.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Named {
-    /// For people.
+    /// The label that is shown to users.
     pub label: String,
-    /// Its figures.
+    /// The data points.
     pub series: Series,
 }
 
-/// Looks for metrics, by a search, with a statistic and a period.
+/// A callback that finds metrics, given a search expression, a statistic and a period.
 pub type Find<'a> = dyn Fn(&str, &str, Duration) -> Result<Vec<Named>, String> + 'a;
 
-/// What an expression is computed in.
+/// The context in which an expression is evaluated.
 pub struct Scope<'a> {
-    /// What names mean.
+    /// The results of the queries that have been evaluated, by query id.
     pub known: &'a BTreeMap<String, Value>,
-    /// The ids of queries that are metrics, in their order.
+    /// The ids of the queries that are plain metrics, in request order.
     pub metrics: &'a [String],
-    /// From when on until before when there are figures.
+    /// The start (inclusive) and end (exclusive) of the time range.
     pub range: (Timestamp, Timestamp),
-    /// How far they are from each other.
+    /// The interval between data points.
     pub period: Duration,
-    /// What SEARCH finds: by its expression, statistic and period.
+    /// The implementation of `SEARCH`, which takes a search expression, a statistic and a period.
     pub search: &'a Find<'a>,
-    /// What may still be computed.
+    /// Limits the number of data points that the evaluation computes.
     pub budget: &'a Budget,
-    /// Set by functions whose result at one time depends on other times, so that the range cannot be split.
+    /// Set by functions whose result at one timestamp depends on other timestamps, so that the time range cannot be
+    /// split into windows.
     pub needs_whole_range: &'a Cell<bool>,
 }
 
-/// Why an expression has no value.
+/// An error in the evaluation of an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Mistake(pub String);
@@ -77,7 +80,7 @@ impl From<Exceeded> for Mistake {
 // === impl Named ===
 
 impl Named {
-    /// Its size in the unit of a [`Budget`].
+    /// Returns the size of the series in data points, as charged to a [`Budget`].
     pub(super) fn cost(&self) -> usize {
         SERIES_COST + self.label.len() + self.series.len()
     }
@@ -86,7 +89,7 @@ impl Named {
 // === impl Value ===
 
 impl Value {
-    /// The series in it.
+    /// Returns the time series in this value. A scalar or a string has none.
     pub(super) fn series(&self) -> &[Named] {
         match self {
             Self::Series(series) => std::slice::from_ref(series),
@@ -103,7 +106,7 @@ impl Value {
 // === impl Expression ===
 
 impl Expression {
-    /// What it comes to.
+    /// Evaluates the expression, and charges the result to the budget.
     pub fn value(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
         scope.budget.require(1)?;
         let value = self.compute(scope)?;
@@ -131,7 +134,7 @@ impl Expression {
                 let mut result = first.value(scope)?;
                 for (operator, operand) in rest {
                     let operand = operand.value(scope)?;
-                    // Each side is visited once for every series of the other.
+                    // Each operand is visited once for every series of the other operand.
                     let visits =
                         |one: &Value, other: &Value| one.cost().saturating_mul(other.series().len().max(1));
                     scope.budget.charge(visits(&result, &operand).max(visits(&operand, &result)))?;
@@ -152,7 +155,7 @@ fn series_of(value: Value) -> Vec<Named> {
     }
 }
 
-/// Brings two values together, figure by figure.
+/// Applies a binary operation to two values, data point by data point.
 fn combine(one: &Value, other: &Value, operate: &dyn Fn(f64, f64) -> Option<f64>) -> Result<Value, Mistake> {
     let each = |series: &Named, compute: &dyn Fn(f64) -> Option<f64>| Named {
         label: series.label.clone(),

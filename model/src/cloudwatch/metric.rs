@@ -1,4 +1,4 @@
-//! What a metric is, and what is known of it at a time.
+//! Metrics, their data points and their statistics.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,26 +10,27 @@ use serde::{Deserialize, Serialize};
 use super::histogram::Spread;
 use crate::core::time::Timestamp;
 
-/// What is kept is kept for each minute.
+/// The resolution at which metrics are stored.
 pub const RESOLUTION: Duration = Duration::from_secs(60);
 
-/// Which metric: its name in its namespace with exactly these dimensions. Another set of them is another metric.
+/// The identity of a metric: its namespace, name and exact set of dimensions. A different set of dimensions is a
+/// different metric.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Metric {
-    /// Such as `AWS/ECS`.
+    /// The namespace, such as `AWS/ECS`.
     pub namespace: String,
-    /// Such as `CPUUtilization`.
+    /// The metric name, such as `CPUUtilization`.
     pub name: String,
-    /// Values by name.
+    /// The dimension values, by dimension name.
     pub dimensions: BTreeMap<String, String>,
 }
 
-/// All that is known of the samples of a time.
+/// The aggregated statistics of the samples in one period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
-    /// How many there were.
+    /// The number of samples.
     pub count: f64,
-    /// Of their values.
+    /// The sum of the sample values.
     pub sum: f64,
     /// The lowest value.
     pub min: f64,
@@ -37,36 +38,30 @@ pub struct Stats {
     pub max: f64,
 }
 
-/// The samples of a time.
+/// A data point: the aggregated samples of one period.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
-    /// When that begins.
+    /// The start of the period.
     pub at: Timestamp,
-    /// What is known of them.
     pub stats: Stats,
 }
 
-/// How long metrics are kept. Source: CloudWatch user guide, "Metrics retention", for those by the minute.
+/// The retention period of metrics. Source: CloudWatch user guide, "Metrics retention", for one-minute data points.
 pub const KEPT: Duration = Duration::from_secs(15 * 24 * 3_600);
 
-/// One figure for several samples.
+/// A statistic, which reduces the samples of a period to one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Statistic {
-    /// How many there are.
     SampleCount,
-    /// Their mean.
     Average,
-    /// Their sum.
     Sum,
-    /// The lowest.
     Minimum,
-    /// The highest.
     Maximum,
-    /// The value below which so many hundredths of a percent of them are.
+    /// A percentile, in hundredths of a per cent: p99.9 is 9990.
     Percentile(u16),
 }
 
-/// A text names no statistic that is kept.
+/// The error for a string that is not a supported statistic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a supported statistic: use SampleCount, Average, Sum, Minimum, Maximum or a percentile \
@@ -74,41 +69,41 @@ pub enum Statistic {
 )]
 pub struct NoStatistic(String);
 
-/// Who knows points.
+/// Read access to stored metric data.
 pub trait Source {
-    /// The points of a metric from one time until before another, oldest first, one for each minute that has any. Without a unit those of all.
+    /// Returns a metric's data points from `from` (inclusive) to `until` (exclusive), oldest first, one for each minute
+    /// that has samples. An empty `unit` selects all units.
     fn points(&self, metric: &Metric, unit: &str, from: Timestamp, until: Timestamp) -> Vec<Point>;
 
-    /// The units in which a metric has samples. The empty unit stands for all of them together.
+    /// Returns the units in which a metric has samples. The empty unit stands for all units together.
     fn units(&self, _metric: &Metric) -> Vec<String> {
         vec![String::new()]
     }
 
-    /// How the samples of each minute are spread, where that is kept.
+    /// Returns the histogram of each minute, for metrics that store histograms.
     fn spread(&self, _metric: &Metric, _from: Timestamp, _until: Timestamp) -> Vec<(Timestamp, Spread)> {
         Vec::new()
     }
 
-    /// Every metric of a namespace, or of all.
+    /// Returns the metrics in `namespace`, or all metrics if it is `None`.
     fn metrics(&self, namespace: Option<&str>) -> Vec<Metric>;
 }
 
 // === impl Metric ===
 
 impl Metric {
-    /// One with these dimensions.
     pub fn new<const N: usize>(namespace: &str, name: &str, dimensions: [(&str, &str); N]) -> Self {
         let dimensions = dimensions.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self { namespace: namespace.to_owned(), name: name.to_owned(), dimensions: dimensions.collect() }
     }
 
-    /// Of its parts in a message.
+    /// Creates a metric from the fields of a protobuf message.
     pub fn of(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Self {
         let dimensions = dimensions.iter().map(|one| (one.name().to_owned(), one.value().to_owned()));
         Self { namespace: namespace.to_owned(), name: name.to_owned(), dimensions: dimensions.collect() }
     }
 
-    /// Its dimensions as messages.
+    /// Returns the dimensions as protobuf messages.
     pub fn dimensions(&self) -> Vec<pb::Dimension> {
         let dimension = |(name, value): (&String, &String)| pb::Dimension {
             name: Some(name.clone()),
@@ -117,7 +112,7 @@ impl Metric {
         self.dimensions.iter().map(dimension).collect()
     }
 
-    /// The message.
+    /// Converts the metric to its protobuf message.
     pub fn to_message(&self) -> pb::Metric {
         pb::Metric {
             namespace: Some(self.namespace.clone()),
@@ -130,12 +125,12 @@ impl Metric {
 // === impl Stats ===
 
 impl Stats {
-    /// So many samples of one value.
+    /// Returns the statistics of `count` samples that all have this value.
     pub fn of(value: f64, count: f64) -> Self {
         Self { count, sum: value * count, min: value, max: value }
     }
 
-    /// These samples and others.
+    /// Merges the statistics of two sets of samples.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         if self.count == 0.0 {
@@ -152,7 +147,7 @@ impl Stats {
         }
     }
 
-    /// One figure of them.
+    /// Returns the value of a statistic.
     pub fn get(&self, statistic: Statistic) -> f64 {
         match statistic {
             Statistic::SampleCount => self.count,
@@ -160,7 +155,7 @@ impl Stats {
             Statistic::Sum => self.sum,
             Statistic::Minimum => self.min,
             Statistic::Maximum => self.max,
-            // Of samples that are all the same.
+            // `Stats` has no histogram, so this is only exact if all samples are equal.
             Statistic::Percentile(_) => self.max,
         }
     }
@@ -177,7 +172,7 @@ impl Statistic {
         ("Maximum", Self::Maximum),
     ];
 
-    /// Which percentage of the samples is below it; none for another statistic.
+    /// Returns the percentage of a percentile, such as 99.9, or `None` for other statistics.
     pub fn percent(self) -> Option<f64> {
         match self {
             Self::Percentile(hundredths) => Some(f64::from(hundredths) / 100.0),
@@ -186,7 +181,7 @@ impl Statistic {
     }
 }
 
-/// As the API spells it.
+/// Formats the statistic as the API spells it.
 impl std::fmt::Display for Statistic {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.percent(), Self::PLAIN.iter().find(|(_, known)| known == self)) {
@@ -205,7 +200,7 @@ impl FromStr for Statistic {
     }
 }
 
-/// `p99`, with at most two digits after a point.
+/// Parses a percentile such as `p99` or `p99.9`, with at most two decimal places.
 fn percentile(text: &str) -> Option<Statistic> {
     let (whole, part) = text.strip_prefix('p').map(|text| text.split_once('.').unwrap_or((text, "0")))?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_digit());
@@ -217,14 +212,14 @@ fn percentile(text: &str) -> Option<Statistic> {
     (hundredths <= 10_000).then_some(Statistic::Percentile(hundredths))
 }
 
-/// The beginning of the period that a time is in. One of them begins at `anchor`.
+/// Returns the start of the period that contains `at`. Periods are aligned so that one starts at `anchor`.
 pub fn floor(at: Timestamp, period: Duration, anchor: Timestamp) -> Timestamp {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX).max(1);
     let since = at.unix_ms().saturating_sub(anchor.unix_ms());
     Timestamp::from_unix_ms(anchor.unix_ms().saturating_add(since.div_euclid(period).saturating_mul(period)))
 }
 
-/// The same points for longer periods, oldest first.
+/// Merges data points into longer periods. Input and output are ordered oldest first.
 pub fn fold(points: &[Point], period: Duration, anchor: Timestamp) -> Vec<Point> {
     let mut folded: Vec<Point> = Vec::new();
     for point in points {

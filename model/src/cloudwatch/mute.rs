@@ -1,4 +1,4 @@
-//! Times in which nothing follows from alarms.
+//! Alarm mute rules: time windows in which the actions of alarms do not run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,56 +10,53 @@ use crate::core::arn::Scope;
 use crate::core::schedule::Schedule;
 use crate::core::time::Timestamp;
 
-/// When alarms are muted, and which.
+/// A rule that mutes a list of alarms on a schedule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MuteRule {
-    /// Unique in the region.
+    /// The name, which is unique in the region.
     pub name: String,
-    /// What it is for, in words.
     pub description: String,
-    /// When it begins each time: `cron(...)` or `at(...)`.
+    /// The schedule on which mute windows start: `cron(...)` or `at(...)`.
     pub expression: String,
-    /// The name of a time zone; UTC when it is empty.
+    /// The name of the schedule's time zone; empty for UTC.
     pub timezone: String,
-    /// For how long each time, as it was given.
+    /// The length of each mute window, as the ISO 8601 duration that the caller submitted.
     pub duration: String,
-    /// The names of the alarms.
+    /// The names of the alarms to mute.
     pub alarms: Vec<String>,
-    /// Not before.
+    /// The time at which the rule takes effect; `None` for immediately.
     pub start: Option<Timestamp>,
-    /// Not from here on.
+    /// The time at which the rule expires; `None` for never.
     pub end: Option<Timestamp>,
-    /// When it was made or changed last.
+    /// When the rule was created or last updated.
     pub updated_at: Timestamp,
-    /// What people mark it with.
     pub tags: BTreeMap<String, String>,
 }
 
-/// What a rule does at a time. Source: CloudWatch API, `AlarmMuteRuleStatus`.
+/// The status of a mute rule at a given time. Source: CloudWatch API, `AlarmMuteRuleStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MuteStatus {
-    /// Nothing yet.
+    /// The rule is waiting for its next mute window.
     Scheduled,
-    /// It mutes.
+    /// The rule is muting its alarms.
     Active,
-    /// Nothing any more.
+    /// The rule has no further mute windows.
     Expired,
 }
 
 // === impl MuteRule ===
 
 impl MuteRule {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.alarm_mute_rule(&self.name)
     }
 
-    /// Whether it mutes once, and never again.
+    /// Returns whether the rule has a one-time schedule, `at(...)`.
     pub fn is_once(&self) -> bool {
         self.expression.trim_start().starts_with("at")
     }
 
-    /// What it does at a time.
+    /// Returns the rule's status at `now`.
     pub fn status(&self, now: Timestamp) -> MuteStatus {
         let schedule = Schedule::parse_mute(&self.expression, &self.timezone);
         let (Ok(schedule), Some(length)) = (schedule, length(&self.duration)) else {
@@ -68,7 +65,7 @@ impl MuteRule {
         if self.end.is_some_and(|end| now >= end) {
             return MuteStatus::Expired;
         }
-        // Whatever began since then goes on.
+        // A mute window that started less than `length` ago is still open.
         let next = schedule.next(now.minus(length), Timestamp::default());
         match next {
             None => MuteStatus::Expired,
@@ -81,7 +78,7 @@ impl MuteRule {
 // === impl MuteStatus ===
 
 impl MuteStatus {
-    /// As the API spells it.
+    /// Returns the status as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Scheduled => "SCHEDULED",
@@ -94,12 +91,12 @@ impl MuteStatus {
 // === impl Tables ===
 
 impl Tables {
-    /// Every rule, by name.
+    /// Returns all mute rules, ordered by name.
     pub fn mutes(&self) -> impl Iterator<Item = &MuteRule> {
         self.mutes.values().map(AsRef::as_ref)
     }
 
-    /// The alarms that are muted at a time, each with the rule that mutes it.
+    /// Returns the names of the alarms that are muted at `now`, each with the rule that mutes it.
     pub fn muted(&self, now: Timestamp) -> BTreeMap<&str, &MuteRule> {
         let mut muted = BTreeMap::new();
         for rule in self.mutes().filter(|rule| rule.status(now) == MuteStatus::Active) {
@@ -111,7 +108,8 @@ impl Tables {
     }
 }
 
-/// `P2DT12H`: days, hours and minutes, of which at least one is there. Source: ISO 8601, as far as CloudWatch takes it.
+/// Parses a non-zero duration of days, hours and minutes, such as `P2DT12H`. Source: the subset of ISO 8601 that
+/// CloudWatch accepts.
 pub fn length(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('P')?;
     let (days, time) = text.split_once('T').map_or((text, None), |(days, time)| (days, Some(time)));

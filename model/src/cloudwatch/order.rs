@@ -1,8 +1,9 @@
-//! Topological order of things that refer to each other by name: expressions and composite alarms. It does not recurse.
+//! A non-recursive topological sort of nodes that refer to each other by name, for expressions and composite alarms.
 
 use std::collections::BTreeMap;
 
-/// The indexes of `graph`, each after those it refers to. Unknown names are ignored. Whatever depends on a cycle is left out.
+/// Returns the indexes of the nodes in `graph`, each after the nodes it refers to. Unknown names are ignored. Nodes
+/// that depend on a cycle are omitted.
 pub(super) fn sort(graph: &[(&str, Vec<&str>)]) -> Vec<usize> {
     let indexes: BTreeMap<&str, usize> = graph.iter().map(|(name, _)| *name).zip(0..).collect();
     let mut waiting_for = vec![0_usize; graph.len()];

@@ -1,7 +1,7 @@
-//! Pages of GetMetricData. A page holds the next data points of all series, in the order of time.
+//! Pagination of GetMetricData. A page holds the next data points of all series, in time order.
 //!
-//! Queries that exceed the budget are evaluated for a window of their time range at a time. That is only correct if no value
-//! depends on other times; otherwise they are rejected.
+//! Queries that exceed the budget are evaluated in windows, each a part of the time range. That is only correct if no
+//! value depends on data at other times; otherwise the queries are rejected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -14,7 +14,7 @@ use super::metric::{RESOLUTION, Source};
 use super::query::{self, Answers, Query, Range};
 use crate::core::time::Timestamp;
 
-/// By how much a window shrinks when it exceeds the budget. Thirty days become one minute in four steps.
+/// The factor by which a window shrinks when it exceeds the budget. Thirty days become one minute in four steps.
 const SHRINK: u32 = 16;
 /// The resolution of timestamps.
 const TICK: Duration = Duration::from_millis(1);
@@ -28,19 +28,18 @@ pub enum Scan {
     Descending,
 }
 
-/// Where a page begins; the content of a `NextToken`.
+/// The position at which a page starts, which is encoded in a `NextToken`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     at: Timestamp,
-    /// The series before this one have already returned their value at that time.
+    /// The index of the first series whose data point at `at` has not been returned yet.
     series: usize,
-    /// How much time to evaluate; `None` for the whole range.
+    /// The length of the time window to evaluate; `None` for the whole range.
     window: Option<Duration>,
 }
 
-/// What all pages of a request share.
+/// The parameters that all pages of a request share.
 pub struct Pages<'a> {
-    /// The queries.
     pub queries: &'a [Query],
     /// The stored metrics.
     pub source: &'a dyn Source,
@@ -48,40 +47,39 @@ pub struct Pages<'a> {
     pub range: Range,
     /// The order of data points.
     pub scan: Scan,
-    /// Data points in a page, at least one.
+    /// The maximum number of data points in a page, at least 1.
     pub size: usize,
-    /// Data points that one evaluation may compute.
+    /// The maximum number of data points that one evaluation may compute.
     pub budget: usize,
 }
 
-/// One page.
+/// One page of GetMetricData results.
 #[derive(Debug)]
 pub struct Page<'a> {
-    /// One for each returned series, in the order of the queries.
+    /// One part for each returned series, in the order of the queries.
     pub parts: Vec<Part<'a>>,
     /// The ids of queries whose search found too many metrics.
     pub cut: BTreeSet<&'a str>,
-    /// Where the next page begins.
+    /// The start of the next page; `None` on the last page.
     pub next: Option<Cursor>,
 }
 
-/// What a page holds of one series.
+/// The data points of one series in a page.
 #[derive(Debug)]
 pub struct Part<'a> {
-    /// The id of its query.
+    /// The id of the query that produced the series.
     pub id: &'a str,
-    /// Its label.
     pub label: String,
-    /// Its data points, in the order of the scan.
+    /// The data points, in scan order.
     pub points: Vec<(Timestamp, f64)>,
-    /// Whether later pages have no more of it.
+    /// Whether the series ends in this page.
     pub is_complete: bool,
 }
 
 // === impl Pages ===
 
 impl<'a> Pages<'a> {
-    /// The page that begins at `cursor`, or the first.
+    /// Returns the page that starts at `cursor`, or the first page if it is `None`.
     pub fn page(&self, cursor: Option<Cursor>) -> Result<Page<'a>, String> {
         let start = cursor.map_or_else(|| self.first(), |cursor| cursor.at);
         let (answers, beyond) = self.evaluate(start, cursor.and_then(|cursor| cursor.window))?;
@@ -103,18 +101,19 @@ impl<'a> Pages<'a> {
                 });
             }
         }
-        // A small result is evaluated whole each time, so that it does not end with empty pages.
+        // A small result is evaluated in full for every page, so that pagination does not end with empty pages.
         let is_large = beyond.is_some() || left.iter().map(Series::len).sum::<usize>() > self.budget / 16;
         let is_split = is_large && !answers.needs_whole_range;
         let next = self.merge(&mut left, &mut parts).map(|(at, series)| {
-            // Twice the time that this page covers is likely to fill the next.
+            // A window of twice the time that this page covers is likely to fill the next page.
             let covered = at.since(start).max(start.since(at)).max(RESOLUTION);
             Cursor { at, series, window: is_split.then(|| covered.saturating_mul(2)) }
         });
         Ok(Page { parts, cut: answers.cut, next: next.or(beyond) })
     }
 
-    /// Evaluates as much as the budget allows from `start` on. Also returns where the rest of the range begins.
+    /// Evaluates as much of the range from `start` as the budget allows. Also returns a cursor to the rest of the
+    /// range.
     fn evaluate(
         &self,
         start: Timestamp,
@@ -142,7 +141,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The beginning and the end of a window, and the first time of the scan after it.
+    /// Returns the start and end of a window, and the timestamp at which the scan continues after it, if any.
     fn bounds(
         &self,
         start: Timestamp,
@@ -165,7 +164,8 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Moves one page of data points into `parts`. Returns the time and the series of the first that does not fit.
+    /// Moves one page of data points from `left` into `parts`. Returns the timestamp and series index of the first data
+    /// point that does not fit.
     fn merge(&self, left: &mut [Series], parts: &mut [Part<'_>]) -> Option<(Timestamp, usize)> {
         let head = |(index, series): (usize, &Series)| {
             let (at, _) = match self.scan {
@@ -193,7 +193,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Grows in the direction of the scan.
+    /// Returns a sort key for a timestamp that increases in the direction of the scan.
     fn rank(&self, at: Timestamp) -> i64 {
         match self.scan {
             Scan::Ascending => at.unix_ms(),
@@ -205,7 +205,7 @@ impl<'a> Pages<'a> {
 // === impl Cursor ===
 
 impl Cursor {
-    /// Reads what `Display` wrote.
+    /// Parses a token that the `Display` implementation wrote.
     pub fn parse(token: &str) -> Option<Self> {
         let (at, rest) = token.split_once('_')?;
         let (series, seconds) = rest.split_once('_')?;

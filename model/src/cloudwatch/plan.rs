@@ -1,6 +1,7 @@
-//! How alarms are, and what follows from that for services that scale by steps.
+//! Evaluates alarms and plans their actions, including the step scaling of services.
 //!
-//! Figures come from outside the log. A new leader looks at its own, and alarms are as they were until those say otherwise.
+//! Metric data is not in the Raft log. A new leader evaluates its local copy, and alarms stay in their state until that
+//! data changes it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -24,30 +25,31 @@ use crate::state::State;
 
 mod topic;
 
-/// How often alarms are looked at. Source: CloudWatch user guide, "Alarm evaluation".
+/// The interval at which alarms are evaluated. Source: CloudWatch user guide, "Alarm evaluation".
 const MINUTE: Duration = Duration::from_secs(60);
-/// Figures of a minute are there so soon after it.
+/// The delay after the end of a minute until its data points are available.
 const LATE: Duration = Duration::from_secs(10);
-/// Figures that are told with a state.
+/// The maximum number of data points that are reported with an alarm's state.
 const RECENT: usize = 10;
-/// A transition can quote a rule of 10 KiB, and a command has to fit into a log entry.
+/// The maximum number of transitions in a command. A transition can quote a rule of 10 KiB, and a command has to fit
+/// into a Raft log entry.
 const TRANSITIONS_PER_COMMAND: usize = 25;
-/// How the state reason of an alarm begins that cannot be evaluated.
+/// The prefix of the state reason of an alarm that cannot be evaluated.
 const NOT_EVALUATED: &str = "The alarm is not evaluated.";
-/// Source: CloudWatch API, `StateReason`.
+/// The maximum length of a state reason. Source: CloudWatch API, `StateReason`.
 const REASON_LENGTH: usize = 1_023;
 
-/// Why an action fails that is an ARN of something else than a policy.
+/// The failure message for an action whose ARN is neither an existing scaling policy nor an SNS topic.
 const NOBODY: &str = "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
 
-/// Plans for a region.
+/// Plans the state transitions and the actions of a region's alarms.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
     let mut plan = Plan::default();
     let until = end(now);
     plan.wake_at(until.plus(MINUTE + LATE));
     let figures = view.cloudwatch().alarms().filter_map(|alarm| match &alarm.subject {
         Subject::Figures(watch) => {
-            // All alarms of a region share one reconciler key, so a panic is contained here.
+            // All alarms of a region share one reconciler key, so catch a panic here to protect the other alarms.
             catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
                 .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the leader's log.", now))
         }
@@ -55,7 +57,8 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
     });
     let mut transitions: Vec<Transition> = figures.collect();
     if transitions.is_empty() {
-        // They follow what is in the state already.
+        // Composite alarms are evaluated from stored alarm states, so they wait until no metric alarm has a pending
+        // transition.
         let states = view.cloudwatch().composite_states(view.scope());
         let combined = |alarm: &Alarm| combine(view, alarm, states.get(alarm.name.as_str()).copied(), now);
         transitions = view.cloudwatch().alarms().filter_map(combined).collect();
@@ -69,26 +72,27 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
     }
     let muted = view.cloudwatch().muted(now);
     for alarm in view.cloudwatch().alarms().filter(|alarm| alarm.is_enabled) {
-        // What waits for another alarm is done once it no longer does.
+        // Suppressed actions run once the suppression ends.
         if let Some((_, until)) = view.cloudwatch().suppressed_by(alarm, view.scope(), now) {
             until.into_iter().for_each(|until| plan.wake_at(until));
             continue;
         }
         let (standing, muted_by) = (&alarm.standing, muted.get(alarm.name.as_str()));
         for action in alarm.actions(standing.state) {
-            // Policies act for as long as the state lasts, whatever became of it before.
+            // Scaling policies act for as long as the alarm stays in its state, regardless of earlier outcomes.
             if policy(view, action).is_some() {
                 let scaling = muted_by.is_none().then(|| step(view, alarm, action, now, ids)).flatten();
                 plan.commands
                     .extend(scaling.map(|scaling| Command::Autoscaling(Box::new(Scale::Scale(scaling)))));
                 continue;
             }
-            // The planner of the group's policies reads the alarm itself.
+            // Policies of Auto Scaling groups have their own planner, which reads the alarm itself.
             if view.asg().scaling.policy_at(action, view.scope()).is_some() {
                 continue;
             }
             let failure = match muted_by {
-                // It is made up for once nobody mutes the alarm any more. Source: CloudWatch API, `DeleteAlarmMuteRule`.
+                // The action stays pending, and runs once the alarm is unmuted. Source: CloudWatch API,
+                // `DeleteAlarmMuteRule`.
                 Some(_) if standing.state == AlarmState::Alarm => continue,
                 Some(rule) => format!("the rule {} muted it", rule.name),
                 None if is_url(action) => continue,
@@ -107,18 +111,19 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
     plan
 }
 
-/// The end of the last minute whose figures are there. Every look within a minute sees the same.
+/// Returns the end of the last minute whose data points are available. All evaluations within a minute get the same
+/// result.
 fn end(now: Timestamp) -> Timestamp {
     floor(now.minus(LATE), MINUTE, Timestamp::default())
 }
 
-/// How an alarm is that nobody looks at otherwise.
+/// Evaluates an alarm that is not stored, such as the synthetic alarm of a target tracking policy.
 pub(crate) fn look(alarm: &Alarm, source: &dyn Source, now: Timestamp) -> Option<Standing> {
     let Subject::Figures(watch) = &alarm.subject else { return None };
     judge(alarm, watch, source, end(now), now).map(|transition| transition.standing)
 }
 
-/// How an alarm is by its figures, if that is another state.
+/// Evaluates a metric alarm. Returns a transition if its state changes, or if this is its first evaluation.
 fn judge(
     alarm: &Alarm,
     watch: &Watch,
@@ -149,7 +154,7 @@ fn judge(
         .map(|figure| figure.map(|figure| watch.comparison.holds(figure, watch.threshold)))
         .collect();
     let state = watch.need.judge(&breaches, watch.missing, alarm.standing.state);
-    // Before the first look nobody can tell, and that is a state as well.
+    // The first evaluation is recorded even if the state remains `INSUFFICIENT_DATA`.
     let was_evaluated = alarm.standing.since.is_some() && !alarm.standing.reason.starts_with(NOT_EVALUATED);
     if state == alarm.standing.state && was_evaluated {
         return None;
@@ -167,8 +172,8 @@ fn judge(
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 
-/// Whether the newest period has too few samples for the alarm's percentile to be significant.
-/// Source: CloudWatch user guide, "Percentile-based alarms and low data samples".
+/// Returns whether the newest period has too few samples for the alarm's percentile to be significant. Source:
+/// CloudWatch user guide, "Percentile-based alarms and low data samples".
 fn has_few_samples(watch: &Watch, source: &dyn Source, range: Range) -> bool {
     let Figures::Metric { metric, statistic, unit } = &watch.of else { return false };
     let Some(percent) = statistic.percent().filter(|percent| *percent > 0.0 && *percent < 100.0) else {
@@ -178,7 +183,8 @@ fn has_few_samples(watch: &Watch, source: &dyn Source, range: Range) -> bool {
     counts.last_key_value().is_some_and(|(_, count)| *count < 1_000.0 / percent.min(100.0 - percent))
 }
 
-/// Moves an alarm to INSUFFICIENT_DATA with the cause as its reason, unless it says so already.
+/// Returns a transition to `INSUFFICIENT_DATA` with `cause` in its reason, or `None` if the alarm already has that
+/// state and reason.
 fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transition> {
     let state = AlarmState::InsufficientData;
     let reason: String = format!("{NOT_EVALUATED} {cause}").chars().take(REASON_LENGTH).collect();
@@ -190,7 +196,8 @@ fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transitio
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 
-/// In words that tools read. Source: CloudWatch user guide, "Alarm events and EventBridge".
+/// Returns the state reason in AWS's wording, which tools parse. Source: CloudWatch user guide, "Alarm events and
+/// EventBridge".
 fn reason(watch: &Watch, state: AlarmState, recent: &[f64]) -> String {
     if recent.is_empty() {
         let count = watch.need.of;
@@ -221,7 +228,8 @@ fn evidence(alarm: &Alarm, watch: &Watch, recent: &[f64], now: Timestamp) -> Str
     evidence.to_string()
 }
 
-/// How an alarm is by the states of others, if that is another state.
+/// Returns a transition if `state`, the result of a composite alarm's rule, differs from the alarm's current state.
+/// `state` is `None` if the rule depends on a cycle.
 fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestamp) -> Option<Transition> {
     let Subject::Alarms(rule) = &alarm.subject else { return None };
     let Some(state) = state else {
@@ -236,7 +244,7 @@ fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestam
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 
-/// What an alarm's action comes to, if it is a policy that goes steps.
+/// Returns the scaling that an alarm action causes, if the action is a step scaling policy.
 fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids) -> Option<Scaling> {
     let (target, name, policy) = policy(view, action)?;
     let Kind::Step(steps) = &policy.rule else { return None };
@@ -247,7 +255,8 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     });
     let last = last.filter(|last| now.since(last.at) < steps.cooldown);
     let desired = service.desired_count;
-    // Within the cooldown what was done counts: only what is more than that is added.
+    // During the cooldown, the step applies to the count before the last scaling activity, so only a larger step adds
+    // tasks.
     let to = target.bounds.clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
     let is_allowed = match to.cmp(&desired) {
         std::cmp::Ordering::Greater => !target.suspended.scaling_out,
@@ -270,7 +279,7 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     Some(Scaling { service: target.service.clone(), generation: service.generation, activity })
 }
 
-/// The policy of an ARN.
+/// Returns the scalable target, the name and the scaling policy that `arn` refers to.
 fn policy<'a>(view: &'a State, arn: &str) -> Option<(&'a Target, &'a str, &'a Policy)> {
     let name = arn.rsplit_once(":policyName/")?.1;
     let of = |target: &'a Target| {

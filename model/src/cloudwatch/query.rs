@@ -1,4 +1,4 @@
-//! Queries for figures: each is a metric, or is computed from others.
+//! Metric data queries. Each query reads a metric or computes an expression from other queries.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,23 +15,24 @@ use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_EVALUATION};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// Where queries and alarms say nothing. Source: CloudWatch API, `MetricDataQuery.Period`.
+/// The default period of expressions, if no query is a plain metric. Source: CloudWatch API, `MetricDataQuery.Period`.
 const PERIOD: Duration = Duration::from_secs(300);
-/// Source: CloudWatch API, `MetricStat.Period`.
+/// The valid periods below one minute, in seconds. Source: CloudWatch API, `MetricStat.Period`.
 const SHORT_PERIODS_S: [i32; 5] = [1, 5, 10, 20, 30];
-/// Reading this much of a stored metric is charged as one data point: it takes time, but is not kept in memory.
+/// Reading this time span of a stored metric is charged as one data point: reading takes time, but the data does not
+/// stay in memory.
 const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
-/// Matching one metric against this many bytes of a search is charged as one data point.
+/// Matching one metric against this many bytes of a search expression is charged as one data point.
 const SEARCH_BYTES_PER_POINT: usize = 128;
 
-/// One of several queries.
+/// A parsed `MetricDataQuery`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// By which others name it.
+    /// The id by which expressions refer to this query.
     pub id: String,
-    /// Empty: what it is called is made up.
+    /// The label of the result; empty to generate one.
     pub label: String,
-    /// Whether anybody is told what it comes to.
+    /// Whether the result is returned to the caller (`ReturnData`).
     pub is_returned: bool,
     what: What,
 }
@@ -42,18 +43,18 @@ enum What {
     Expression { expression: Expression, text: String, period: Option<Duration> },
 }
 
-/// Which times are asked for.
+/// The time range of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct Range {
-    /// From here on.
+    /// The start, inclusive.
     pub from: Timestamp,
-    /// Until before this.
+    /// The end, exclusive.
     pub until: Timestamp,
-    /// A period begins here.
+    /// The alignment of periods: one period starts at this time.
     pub anchor: Timestamp,
 }
 
-/// Reads queries, of which none may be wrong.
+/// Parses queries. Returns an error if any query is invalid.
 pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
     if queries.len() > METRIC_QUERIES {
         return Err(format!("There are {} queries, and the limit is {METRIC_QUERIES}.", queries.len()));
@@ -88,7 +89,7 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
     Ok(parsed)
 }
 
-/// If a request has several statistics, the default labels of its metrics name them: `orders Sum`.
+/// If a request uses several statistics, adds the statistic to the default label of each metric, as in `orders Sum`.
 fn label_statistics(queries: &mut [Query]) {
     let mut statistics = queries.iter().filter_map(|query| match &query.what {
         What::Metric { statistic, .. } => Some(*statistic),
@@ -118,7 +119,7 @@ fn metric(stat: &pb::MetricStat) -> Result<What, String> {
     })
 }
 
-/// A period. Metrics are stored by the minute, so a shorter one has the same data points as a minute.
+/// Validates a period in seconds. Metrics are stored by the minute, so a shorter period is treated as one minute.
 pub fn period(seconds: i32) -> Result<Duration, String> {
     if SHORT_PERIODS_S.contains(&seconds) {
         return Ok(RESOLUTION);
@@ -128,32 +129,33 @@ pub fn period(seconds: i32) -> Result<Duration, String> {
     if seconds % RESOLUTION.as_secs() != 0 { Err(wrong()) } else { Ok(Duration::from_secs(seconds)) }
 }
 
-/// What queries come to.
+/// The results of evaluating a list of queries.
 pub struct Answers<'a> {
-    /// In the order of the queries. One that is wrong does not keep the others from their answer.
+    /// The result of each query, in request order. An error in one query does not fail unrelated queries.
     pub all: Vec<(&'a Query, Result<Vec<Named>, Mistake>)>,
-    /// The ids of those whose search found more than is looked at.
+    /// The ids of the queries whose search matched too many metrics and was truncated.
     pub cut: BTreeSet<&'a str>,
-    /// Whether a part of the time range would give different values.
+    /// Whether evaluating only a part of the time range would give different values.
     pub needs_whole_range: bool,
 }
 
-/// What the queries of one evaluation share.
+/// The state that the queries of one evaluation share.
 struct Evaluation<'a> {
     source: &'a dyn Source,
     range: Range,
     end: Timestamp,
     budget: &'a Budget,
-    /// The ids of the queries that are metrics.
+    /// The ids of the queries that are plain metrics.
     metrics: Vec<String>,
-    /// For expressions without a period of their own.
+    /// The period of expressions that do not specify one.
     period: Duration,
     needs_whole_range: Cell<bool>,
     /// Set when a search finds too many metrics.
     is_cut: Cell<bool>,
 }
 
-/// The series that the stored queries of an alarm or a scaling policy return, or why they cannot be evaluated.
+/// Evaluates the stored queries of an alarm or a scaling policy, and returns the series of the query that has
+/// `ReturnData` set.
 pub fn stored(
     queries: &[Wire<pb::MetricDataQuery>],
     source: &dyn Source,
@@ -214,7 +216,8 @@ pub fn answer<'a>(
     }
 }
 
-/// Metrics first, then each expression after those it refers to. Expressions that depend on a cycle are left out.
+/// Returns the queries in evaluation order: metrics first, then each expression after the expressions it refers to.
+/// Expressions that depend on a cycle are omitted.
 fn ordered(queries: &[Query]) -> Vec<&Query> {
     let (mut order, expressions): (Vec<&Query>, Vec<&Query>) =
         queries.iter().partition(|query| matches!(query.what, What::Metric { .. }));
@@ -223,7 +226,8 @@ fn ordered(queries: &[Query]) -> Vec<&Query> {
     order
 }
 
-/// Series that were found have names of their own.
+/// Applies a query's label to its result. The series in an array retain their labels, prefixed with the query's label
+/// unless that was generated.
 fn labelled(value: Value, label: &str, is_made_up: bool) -> Value {
     match value {
         Value::Series(named) => Value::Series(Named { label: label.to_owned(), ..named }),
@@ -236,7 +240,7 @@ fn labelled(value: Value, label: &str, is_made_up: bool) -> Value {
     }
 }
 
-/// The figures of a metric.
+/// Returns a metric's time series for a statistic and a period.
 pub fn series(
     metric: &Metric,
     (statistic, unit): (Statistic, &str),
@@ -255,7 +259,7 @@ pub fn series(
     }
     let figure = |point: &Point| match spreads.get(&point.at) {
         Some(spread) => spread.percentile(percent),
-        // Of samples that are all the same, it is the same.
+        // Without a histogram, a percentile is only known if all samples are equal.
         None => (point.stats.min == point.stats.max).then_some(point.stats.max),
     };
     points.iter().filter_map(|point| Some((point.at, figure(point)?))).collect()
@@ -324,7 +328,8 @@ impl Evaluation<'_> {
         Ok(found)
     }
 
-    /// Reads to the end of the last period that begins before `self.end`, so that its value is complete.
+    /// Reads a metric up to the end of the last period that starts before `self.end`, so that the value of that period
+    /// is complete.
     fn read(&self, metric: &Metric, what: (Statistic, &str), period: Duration) -> Result<Series, Mistake> {
         let last = floor(self.end.minus(Duration::from_millis(1)), period, self.range.anchor);
         let range = Range { until: last.plus(period).max(self.end).min(self.range.until), ..self.range };

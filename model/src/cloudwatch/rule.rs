@@ -1,28 +1,28 @@
-//! What a composite alarm is made of: `ALARM("errors") AND NOT ALARM("deploying")`.
+//! The rules of composite alarms, such as `ALARM("errors") AND NOT ALARM("deploying")`.
 
 use super::evaluate::AlarmState;
 use super::name_in;
 use crate::core::arn::Scope;
 
-/// How deep parentheses may go.
+/// The maximum nesting depth of a rule.
 const DEPTH: usize = 32;
 
-/// An expression over other alarms.
+/// A boolean expression over the states of other alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Always so.
+    /// The constant `TRUE` or `FALSE`.
     Is(bool),
-    /// An alarm is in this state.
+    /// True if the named alarm is in this state.
     State(AlarmState, String),
-    /// The opposite.
+    /// The negation of a rule.
     Not(Box<Rule>),
-    /// All of them. A list, so that a long rule does not deepen the tree.
+    /// True if all rules are true. They are stored as a list, so that a long rule does not deepen the tree.
     And(Vec<Rule>),
-    /// At least one.
+    /// True if at least one rule is true.
     Or(Vec<Rule>),
 }
 
-/// A text is no rule.
+/// A syntax error in an alarm rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "AlarmRule is not valid at {0:?}: use ALARM(\"name\"), OK(\"name\"), INSUFFICIENT_DATA(\"name\"), TRUE, \
@@ -39,14 +39,14 @@ struct Parser<'a> {
 // === impl Rule ===
 
 impl Rule {
-    /// Reads a rule of this account and region.
+    /// Parses a rule. Alarm ARNs in the rule must belong to the account and region of `scope`.
     pub fn parse(text: &str, scope: &Scope) -> Result<Self, NoRule> {
         let mut parser = Parser { rest: text, depth: 0, scope };
         let rule = parser.either()?;
         if parser.rest.trim().is_empty() { Ok(rule) } else { parser.wrong() }
     }
 
-    /// Whether it holds, where `state` says how an alarm is.
+    /// Evaluates the rule. `state` returns the state of an alarm, given its name.
     pub fn holds(&self, state: &impl Fn(&str) -> Option<AlarmState>) -> bool {
         match self {
             Self::Is(truth) => *truth,
@@ -57,7 +57,7 @@ impl Rule {
         }
     }
 
-    /// The names of all alarms in it.
+    /// Returns the names of all alarms that the rule refers to.
     pub fn alarms(&self) -> Vec<&str> {
         match self {
             Self::Is(_) => Vec::new(),
@@ -75,7 +75,7 @@ impl Parser<'_> {
         Err(NoRule(self.rest.trim().chars().take(40).collect()))
     }
 
-    /// Takes a word or a sign, if it is next.
+    /// Consumes the keyword or symbol `word` if it comes next, and returns whether it did.
     fn take(&mut self, word: &str) -> bool {
         let rest = self.rest.trim_start();
         let Some(after) = rest.strip_prefix(word) else { return false };
@@ -134,7 +134,7 @@ impl Parser<'_> {
         self.wrong()
     }
 
-    /// `("name")`, or without quotes. An ARN stands for the alarm that has it.
+    /// Parses `("name")`, with optional quotes. An alarm ARN is converted to the alarm's name.
     fn name(&mut self) -> Result<String, NoRule> {
         if !self.take("(") {
             return self.wrong();

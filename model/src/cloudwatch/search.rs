@@ -1,16 +1,17 @@
-//! Which metrics a search means: `{AWS/ECS,ClusterName} MetricName="CPUUtilization" ClusterName="prod"`.
-//! Source: CloudWatch user guide, "Search expression syntax".
+//! Metric search expressions, such as `{AWS/ECS,ClusterName} MetricName="CPUUtilization" ClusterName="prod"`. Source:
+//! CloudWatch user guide, "Search expression syntax".
 
 use super::metric::Metric;
 
-/// A search found at most so many metrics; the rest is left out. Source: as above.
+/// The maximum number of metrics that a search returns; further matches are omitted. Source: CloudWatch user guide,
+/// "Search expression syntax".
 pub const MOST: usize = 500;
 
-/// What a metric has to be like.
+/// A parsed search expression: the conditions that a metric must meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Search {
     namespace: Option<String>,
-    /// Exactly these dimensions.
+    /// The exact set of dimension names that a metric must have; `None` for any.
     dimensions: Option<Vec<String>>,
     terms: Vec<Term>,
 }
@@ -18,20 +19,20 @@ pub struct Search {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Term {
     is_not: bool,
-    /// Of the namespace, of the metric's name or of a dimension; none for anywhere.
+    /// The property to match: `Namespace`, `MetricName` or a dimension name. `None` matches any property.
     of: Option<String>,
-    /// Any of them will do.
+    /// The alternatives, of which at least one must match.
     texts: Vec<Text>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Text {
     text: String,
-    /// All of it, and not a part.
+    /// Whether the text must match exactly, rather than as a case-insensitive substring.
     is_exact: bool,
 }
 
-/// A text is no search.
+/// A syntax error in a search expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "The search expression {0:?} is not valid: use {{Namespace,Dimension}}, NAME=\"VALUE\", NAME=(\"A\" OR \
@@ -42,7 +43,7 @@ pub struct NoSearch(String);
 // === impl Search ===
 
 impl Search {
-    /// Reads a search.
+    /// Parses a search expression.
     pub fn parse(text: &str) -> Result<Self, NoSearch> {
         let wrong = || NoSearch(text.to_owned());
         let (mut search, mut rest) = (Self::default(), text.trim());
@@ -68,12 +69,12 @@ impl Search {
         Ok(search)
     }
 
-    /// The namespace that it is in, if it says one.
+    /// Returns the namespace that the search is restricted to, if any.
     pub fn namespace(&self) -> Option<&str> {
         self.namespace.as_deref()
     }
 
-    /// Whether a metric is meant.
+    /// Returns whether a metric matches the search.
     pub fn matches(&self, metric: &Metric) -> bool {
         let has_all = |wanted: &Vec<String>| {
             wanted.len() == metric.dimensions.len()
@@ -85,7 +86,7 @@ impl Search {
     }
 }
 
-/// What follows a word, if that is next.
+/// If `rest` starts with the keyword `word`, returns the text after it.
 fn word<'a>(rest: &'a str, word: &str) -> Option<&'a str> {
     let after = rest.strip_prefix(word)?;
     after.starts_with(char::is_whitespace).then(|| after.trim_start())
@@ -113,7 +114,7 @@ fn term(rest: &str, is_not: bool) -> Option<(Term, &str)> {
     }
 }
 
-/// A text, in quotes or up to a sign.
+/// Parses a quoted string, or a bare word up to whitespace or a delimiter. Also returns the remaining input.
 fn text(rest: &str) -> Option<(Text, &str)> {
     if let Some(quoted) = rest.strip_prefix('"') {
         let (text, after) = quoted.split_once('"')?;

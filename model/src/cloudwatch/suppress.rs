@@ -1,4 +1,4 @@
-//! An alarm that keeps the actions of another back.
+//! Suppressor alarms, which suppress the actions of a composite alarm.
 
 use std::time::Duration;
 
@@ -9,32 +9,32 @@ use super::{Alarm, Tables, name_in};
 use crate::core::arn::Scope;
 use crate::core::time::Timestamp;
 
-/// Which alarm keeps actions back, and for how long they wait for it.
+/// The alarm that suppresses another alarm's actions, with its wait and extension periods.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Suppressor {
-    /// Its name or its ARN, as it was given.
+    /// The suppressor's name or ARN, as the caller submitted it.
     pub alarm: String,
-    /// After a change of state it has so long to go into ALARM.
+    /// How long actions wait after a state change, in case the suppressor goes into `ALARM`.
     pub wait: Duration,
-    /// Actions wait for so long after it left ALARM.
+    /// How long actions stay suppressed after the suppressor has left `ALARM`.
     pub extension: Duration,
 }
 
-/// Why actions wait. Source: CloudWatch API, `ActionsSuppressedBy`.
+/// The reason why actions are suppressed. Source: CloudWatch API, `ActionsSuppressedBy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The other alarm is in ALARM.
+    /// The suppressor alarm is in `ALARM`.
     Alarm,
-    /// It may still go there.
+    /// The suppressor alarm still has time to go into `ALARM`.
     WaitPeriod,
-    /// It was there a moment ago.
+    /// The suppressor alarm has recently left `ALARM`.
     ExtensionPeriod,
 }
 
 // === impl Cause ===
 
 impl Cause {
-    /// As the API spells it.
+    /// Returns the cause as the API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Alarm => "Alarm",
@@ -47,7 +47,8 @@ impl Cause {
 // === impl Tables ===
 
 impl Tables {
-    /// Why the actions of an alarm wait at a time, and until when if that is known.
+    /// Returns why an alarm's actions are suppressed at `now`, and until when if that is known. Returns `None` if they
+    /// are not suppressed.
     pub fn suppressed_by(
         &self,
         alarm: &Alarm,

@@ -1,4 +1,4 @@
-//! Metrics and alarms: what may be asked of them. Source of texts and limits: CloudWatch API (2010-08-01).
+//! Validates CloudWatch requests. Source of error messages and limits: CloudWatch API (2010-08-01).
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ pub mod mute;
 pub mod read;
 pub mod samples;
 
-/// Entries of a page, where the request does not say.
+/// The default page size.
 const PAGE: usize = 100;
-/// Source: CloudWatch API, `DimensionName` and `DimensionValue`.
+/// Limits on names and dimensions. Source: CloudWatch API, `DimensionName` and `DimensionValue`.
 const NAME_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
 const DIMENSIONS: usize = 30;
-/// Source: CloudWatch API, `StandardUnit`.
+/// The valid units. Source: CloudWatch API, `StandardUnit`.
 const UNITS: [&str; 27] = [
     "Seconds",
     "Microseconds",

@@ -6,7 +6,7 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// Alarms.
+    /// Returns the region's CloudWatch alarms, mute rules and dashboards.
     pub fn cloudwatch(&self) -> &Tables {
         &self.cloudwatch
     }

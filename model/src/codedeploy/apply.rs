@@ -1,4 +1,4 @@
-//! Deployments as CodeDeploy has them.
+//! Applies the commands of CodeDeploy.
 
 use std::sync::Arc;
 

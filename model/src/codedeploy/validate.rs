@@ -1,4 +1,5 @@
-//! Applications and deployment groups of CodeDeploy: what may be asked of them. Source of texts and limits: CodeDeploy API (2014-10-06).
+//! Validates the requests for CodeDeploy applications and deployment groups. Source of error messages and limits:
+//! CodeDeploy API (2014-10-06).
 
 use std::collections::BTreeMap;
 
@@ -20,12 +21,12 @@ pub mod config;
 pub mod deployment;
 pub mod describe;
 
-/// The one platform that there is here.
+/// The only supported compute platform.
 const PLATFORM: &str = "ECS";
-/// Source: CodeDeploy API, `ApplicationName`.
+/// The maximum length of a name. Source: CodeDeploy API, `ApplicationName`.
 const NAME_LENGTH: usize = 100;
 
-/// Whether a text is an AppSpec file. Asked by a target of `fuzz/`.
+/// Returns whether `text` is a valid AppSpec file. A fuzz target in `fuzz/` calls this.
 pub fn is_app_spec(text: &str) -> bool {
     appspec::parse(text).is_ok()
 }
@@ -41,7 +42,7 @@ fn plain<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     Ok(text)
 }
 
-/// AWS's default is Server.
+/// Rejects compute platforms other than ECS, including an empty one, because AWS's default is `Server`.
 fn check_platform(given: &str) -> Result<(), ApiError> {
     match given {
         PLATFORM => Ok(()),
@@ -62,7 +63,7 @@ fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     of_pairs(given.iter().map(|tag| (tag.key(), tag.value())))
 }
 
-/// An application by its name.
+/// Returns the application with this name, or a not-found error.
 pub fn application<'a>(name: &str, view: &'a State) -> Result<&'a Application, ApiError> {
     let found = view.codedeploy().application(name);
     found.ok_or_else(|| {
@@ -70,7 +71,7 @@ pub fn application<'a>(name: &str, view: &'a State) -> Result<&'a Application, A
     })
 }
 
-/// A deployment group by its names.
+/// Returns the deployment group `name` of the application `of`, or a not-found error.
 pub fn group<'a>(of: &str, name: &str, view: &'a State) -> Result<&'a Group, ApiError> {
     let found = application(of, view)?.groups.get(name);
     found.ok_or_else(|| {
@@ -78,7 +79,7 @@ pub fn group<'a>(of: &str, name: &str, view: &'a State) -> Result<&'a Group, Api
     })
 }
 
-/// CreateApplication: its id.
+/// Validates CreateApplication, and returns the new application's id.
 pub fn create(
     request: &pb::CreateApplicationRequest,
     view: &State,
@@ -103,7 +104,7 @@ pub fn create(
     Ok((application.id.clone(), put(application)))
 }
 
-/// GetApplication.
+/// Renders an application for GetApplication.
 pub fn shown(application: &Application) -> pb::ApplicationInfo {
     pb::ApplicationInfo {
         application_id: Some(application.id.clone()),
@@ -114,7 +115,7 @@ pub fn shown(application: &Application) -> pb::ApplicationInfo {
     }
 }
 
-/// UpdateApplication, which can only rename it.
+/// Validates UpdateApplication, which can only rename the application.
 pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<()> {
     let known = application(request.application_name(), view)?;
     let Some(to) = request.new_application_name.as_deref().filter(|to| *to != known.name) else {
@@ -131,7 +132,7 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<(
         });
     }
     let commands = vec![
-        // Fails if a group has changed meanwhile.
+        // This generation check fails the whole entry if a deployment group has changed since validation.
         put(known.clone()),
         Command::CodeDeploy(Box::new(Change::DeleteApplication(known.name.clone()))),
         put(renamed),
@@ -143,14 +144,15 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<(
     Ok(((), Some(Command::Together(commands))))
 }
 
-/// DeleteApplication, with its groups. One that is not there is passed over.
+/// Validates DeleteApplication, which also deletes the deployment groups. Deleting an application that does not exist
+/// succeeds.
 pub fn delete(request: &pb::DeleteApplicationRequest, view: &State) -> Decided<()> {
     let name = plain("applicationName", request.application_name())?.to_owned();
     let known = view.codedeploy().application(&name);
     Ok(((), known.map(|_| Command::CodeDeploy(Box::new(Change::DeleteApplication(name))))))
 }
 
-/// CreateDeploymentGroup: its id.
+/// Validates CreateDeploymentGroup, and returns the new group's id.
 pub fn create_group(
     request: &pb::CreateDeploymentGroupRequest,
     view: &State,
@@ -202,7 +204,8 @@ fn is_nothing(value: Option<&prost_types::Value>) -> bool {
     }
 }
 
-/// What a group comes to, with what it is where nothing was said. Clients read both waiting times, also where there are none.
+/// Validates a deployment group and fills in its defaults. Both wait times are always set, because clients read them
+/// even if nothing waits.
 fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::DeploymentGroupInfo, ApiError> {
     spec.deployment_config_name.get_or_insert_with(|| config::AT_ONCE.to_owned());
     config::find(spec.deployment_config_name(), view)?;
@@ -246,7 +249,7 @@ fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::Deploy
     Ok(spec)
 }
 
-/// UpdateDeploymentGroup. What is absent stays.
+/// Validates UpdateDeploymentGroup. Omitted fields retain their values.
 pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) -> Accepted<()> {
     let known = application(request.application_name(), view)?;
     let name = request.current_deployment_group_name();
@@ -289,14 +292,14 @@ pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) ->
     Ok(((), put(next)))
 }
 
-/// DeleteDeploymentGroup. One that is not there is passed over.
+/// Validates DeleteDeploymentGroup. Deleting a group that does not exist succeeds.
 pub fn delete_group(request: &pb::DeleteDeploymentGroupRequest, view: &State) -> Decided<()> {
     let mut next = application(request.application_name(), view)?.clone();
     let removed = next.groups.remove(request.deployment_group_name());
     Ok(((), removed.map(|_| put(next))))
 }
 
-/// The application of an ARN, and the name of its group if it is that of one.
+/// Resolves an ARN to its application and, for the ARN of a deployment group, the group's name.
 fn tagged<'a>(arn: &str, view: &'a State) -> Result<(&'a Application, Option<String>), ApiError> {
     let lost = || error(Exception::InvalidArn, format!("The specified ARN is not in a valid format: {arn}"));
     let scope = view.scope();
@@ -309,7 +312,7 @@ fn tagged<'a>(arn: &str, view: &'a State) -> Result<(&'a Application, Option<Str
     Ok((application(name, view)?, None))
 }
 
-/// TagResource and UntagResource.
+/// Validates TagResource and UntagResource.
 pub fn change_tags(arn: &str, given: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let (known, group) = tagged(arn, view)?;
     let mut next = known.clone();
@@ -322,7 +325,7 @@ pub fn change_tags(arn: &str, given: &[pb::Tag], remove: &[String], view: &State
     Ok(((), put(next)))
 }
 
-/// ListTagsForResource.
+/// Implements ListTagsForResource.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let (known, group) = tagged(arn, view)?;
     let tags = group.and_then(|name| known.groups.get(&name)).map_or(&known.tags, |group| &group.tags);
@@ -331,7 +334,7 @@ pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     Ok(tags.iter().map(tag).collect())
 }
 
-/// So that a name means the same here as for ECS.
+/// Resolves a cluster name or ARN by the same rules as the ECS API.
 fn cluster(text: &str, view: &State) -> Result<String, ApiError> {
     Ok(name::active_cluster(Some(text).filter(|text| !text.is_empty()), view)?.name.to_string())
 }

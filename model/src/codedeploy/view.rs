@@ -6,20 +6,19 @@ use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Deployment, DeploymentStatus, Service};
 use crate::state::State;
 
-/// A deployment of a service, as the task set that CodeDeploy would have created for it.
+/// A deployment of an ECS service, presented as the task set that CodeDeploy would have created for it.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskSet<'a> {
-    /// The deployment.
     pub deployment: &'a Deployment,
-    /// Its share of the production traffic, in percent.
+    /// The task set's share of the production traffic, in per cent.
     pub traffic_percent: f64,
-    /// A replacement becomes the primary one when it has all production traffic.
+    /// Whether this is the primary task set. A replacement becomes primary once it receives all production traffic.
     pub is_primary: bool,
-    /// The ARN of the target group that its tasks are in.
+    /// The ARN of the target group in which the set's tasks are registered.
     pub target_group: &'a str,
 }
 
-/// The task sets of a service that CodeDeploy deploys, the newest first.
+/// Returns the task sets of a service that CodeDeploy deploys, newest first.
 pub fn task_sets(service: &Service) -> Vec<TaskSet<'_>> {
     let moving = service
         .records
@@ -42,7 +41,7 @@ pub fn task_sets(service: &Service) -> Vec<TaskSet<'_>> {
     sets.collect()
 }
 
-/// The id of the CodeDeploy deployment that created a task set.
+/// Returns the id of the CodeDeploy deployment that created a task set.
 pub fn creator<'a>(service: &Service, set: DeploymentId, view: &'a State) -> Option<&'a str> {
     let record = service.records.deployments.iter().find(|record| record.target == set)?;
     view.codedeploy()
@@ -54,7 +53,7 @@ pub fn creator<'a>(service: &Service, set: DeploymentId, view: &'a State) -> Opt
 // === impl State ===
 
 impl State {
-    /// Deployments by CodeDeploy.
+    /// Returns the region's CodeDeploy tables.
     pub fn codedeploy(&self) -> &Tables {
         &self.codedeploy
     }

@@ -7,76 +7,75 @@ use crate::core::id::{Generation, InstanceId, TaskId};
 use crate::ecs::placement::refusal::Reason;
 use crate::ecs::resource::Shortage;
 
-/// What became of a command.
+/// The result of applying a command.
 pub type Reply = Result<Outcome, Rejection>;
 
-/// A command was carried out.
+/// The outcome of a command that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The state changed.
     Applied,
-    /// It was so already.
+    /// The state already matched the command.
     Unchanged,
-    /// Tasks were started, but for those that no longer fit.
+    /// Tasks were started, except for any that did not fit on their instance any more.
     Started {
-        /// The tasks that were not started, and what was in the way.
+        /// The tasks that were not started, with the reasons.
         refused: Vec<RefusedTask>,
     },
 }
 
-/// A task that was placed and did not fit any more when its command was applied.
+/// A task that did not fit on its chosen instance any more when the command was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedTask {
-    /// The task.
     pub task: TaskId,
-    /// Where it was to go.
+    /// The instance that had been chosen for the task.
     pub instance: InstanceId,
-    /// What was in the way of resources.
+    /// The resources that the instance lacked.
     pub shortages: Vec<Shortage>,
-    /// All that was in the way.
+    /// All reasons why the task did not fit.
     #[serde(default)]
     pub reasons: Vec<Reason>,
 }
 
-/// A command that was not carried out. A normal answer: it is in the log, it changed nothing, and its proposer is told.
+/// The reason why a command was not applied. This is a normal result: the command stays in the log, changes nothing,
+/// and the rejection is returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// The API refuses it.
+    /// The command failed with an API error.
     #[error(transparent)]
     Refused(#[from] ApiError),
-    /// Decided from a generation that is no longer the newest.
+    /// The command was based on an outdated generation of the resource.
     #[error("based on generation {seen}, but the current one is {current}")]
     Stale {
-        /// The generation it was decided from.
+        /// The generation that the command was based on.
         seen: Generation,
-        /// The generation now.
         current: Generation,
     },
-    /// The family has come further meanwhile.
+    /// Another revision of the task definition family was registered in the meantime.
     #[error("revision {tried} is not the next revision, which is {next}")]
     RevisionTaken {
-        /// The revision that was to be registered.
+        /// The revision that the command tried to register.
         tried: u32,
-        /// The one that would be.
+        /// The family's next revision.
         next: u32,
     },
-    /// What it is about is not there.
+    /// The resource that the command refers to does not exist.
     #[error("{kind} {id} does not exist")]
     Gone {
-        /// The kind of thing.
+        /// The resource type.
         kind: std::borrow::Cow<'static, str>,
-        /// Its name or id.
+        /// The resource's name or id.
         id: String,
     },
-    /// Another instance has these addresses.
+    /// The address block overlaps that of another container instance.
     #[error("instance {instance} already has addresses in {block}")]
     AddressesTaken {
-        /// The block that was to be given.
+        /// The address block that the command tried to assign.
         block: String,
-        /// Who has it, or part of it.
+        /// The instance that has all or part of the block.
         instance: InstanceId,
     },
-    /// It does not make sense in itself; a defect of whoever proposed it.
+    /// The command is invalid regardless of the state, which indicates a bug in its proposer.
     #[error("malformed: {0}")]
     Malformed(String),
 }

@@ -1,17 +1,17 @@
-//! Hashes the content of a stored value, independently of its encoding and of fields that hold nothing.
+//! Hashes the content of a stored value, independently of its encoding and of empty fields.
 //!
-//! A struct's field is left out if it is `None`, zero, false, empty, or a struct of such fields. A new field with
-//! `#[serde(default)]` therefore changes no digest until it is used. The default of an enum is not known here, so a new
-//! field of an enum type needs `skip_serializing_if`.
+//! A struct's field is omitted if it is `None`, zero, false, empty, or a struct of such fields. A new field with
+//! `#[serde(default)]` therefore changes no digest until it is used. The hasher cannot know the default of an enum, so
+//! a new field of an enum type needs `skip_serializing_if`.
 //!
-//! The hash is FNV-1a with 128 bits. It detects accidents, not attacks.
+//! The hash is FNV-1a with 128 bits. It detects accidental differences, not attacks.
 
 use serde::Serialize;
 use serde::ser::{self, Serializer};
 
 use super::arn::{fnv128, fnv128_from};
 
-/// The digest of a value.
+/// Returns the digest of a value.
 pub(crate) fn digest(value: &impl Serialize) -> u128 {
     let mut hasher = Hasher { hash: fnv128(&[]), fields: Vec::new(), hashed: 0 };
     value.serialize(&mut hasher).expect("stored values can be serialized");
@@ -21,7 +21,7 @@ pub(crate) fn digest(value: &impl Serialize) -> u128 {
 type Error = std::fmt::Error;
 type Done = Result<(), Error>;
 
-/// What precedes each piece of content, so that different values give different bytes.
+/// A type marker that is hashed before each item, so that different values produce different bytes.
 #[derive(Clone, Copy)]
 enum Tag {
     Field,
@@ -37,9 +37,9 @@ enum Tag {
 
 struct Hasher {
     hash: u128,
-    /// The fields that enclose the current value, outermost first.
+    /// The names of the struct fields that enclose the current value, outermost first.
     fields: Vec<&'static str>,
-    /// How many of them are in the hash. The others have had no content yet.
+    /// How many of `fields` have been hashed. A field's name is only hashed once the field has content.
     hashed: usize,
 }
 
@@ -54,7 +54,7 @@ impl Hasher {
         self.hash = mix(self.hash, tag, bytes);
     }
 
-    /// Adds a scalar, unless it is the default of its type.
+    /// Hashes a scalar, unless it is the default value of its type.
     fn scalar(&mut self, is_set: bool, tag: Tag, bytes: &[u8]) {
         if is_set {
             self.add(tag, bytes);
@@ -93,7 +93,7 @@ fn mix(hash: u128, tag: Tag, bytes: &[u8]) -> u128 {
     hash
 }
 
-/// All integers are hashed alike, so that a field may become wider.
+/// All integer types are hashed in the same way, so that a field can be widened without changing digests.
 macro_rules! integers {
     ($($method:ident: $type:ty),+) => {
         $(fn $method(self, value: $type) -> Done {

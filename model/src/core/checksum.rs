@@ -1,19 +1,21 @@
-//! Checksums of sets: the sum of the members' hashes, so it follows a change in constant time and does not depend on order.
+//! Checksums of sets. A checksum is the sum of the elements' hashes, so it is updated in constant time and does not
+//! depend on order.
 //!
-//! They detect that two copies differ. They are not cryptographic.
+//! The checksums detect that two copies differ. They are not cryptographic.
 
 use imbl::OrdMap;
 
 use super::arn::fnv128;
 use super::id::Ids;
 
-/// The hash of one member. Agents and controllers assign entries to parts with it, so it must never change.
+/// Returns the hash of one set element. Agents and controllers both partition entries by this hash, so it must never
+/// change.
 pub fn hash(bytes: &[u8]) -> u64 {
-    // FNV alone is too linear for sums: changes to the last bytes of two members could cancel out.
+    // FNV alone is too linear for sums: changes to the last bytes of two elements could cancel out.
     Ids::from_seed(fnv128(bytes)).short()
 }
 
-/// Adds a member's hash to the checksum under a key, or removes it. An empty set has no entry.
+/// Adds an element's hash to the checksum under `key`, or subtracts it. An empty set has no entry in `sums`.
 pub fn update<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: K, hash: u64, is_added: bool) {
     let sum = sums.get(&key).copied().unwrap_or(0);
     match if is_added { sum.wrapping_add(hash) } else { sum.wrapping_sub(hash) } {

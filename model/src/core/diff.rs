@@ -3,7 +3,7 @@
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-/// The keys whose values differ, each with its old and its new value.
+/// Returns the keys whose values differ between two maps, each with its old and new value.
 pub fn changes<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,

@@ -1,4 +1,4 @@
-//! Content digests, as the OCI image specification writes them.
+//! Content digests in the format of the OCI image specification.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// `sha256:HEX` or `sha512:HEX`, in lower case. It is safe to use as a file name or in a URL.
+/// A content digest: `sha256:HEX` or `sha512:HEX`, in lower case. It is safe to use as a file name or in a URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Digest(Arc<str>);
@@ -14,13 +14,11 @@ pub struct Digest(Arc<str>);
 /// The hash function of a digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Algorithm {
-    /// SHA-256.
     Sha256,
-    /// SHA-512.
     Sha512,
 }
 
-/// A text is not a digest.
+/// The error for a string that is not a valid digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a digest is sha256: or sha512: followed by the hash in lower-case hexadecimal")]
 pub struct InvalidDigest;
@@ -31,7 +29,7 @@ const PREFIX_LENGTH: usize = 7;
 // === impl Algorithm ===
 
 impl Algorithm {
-    /// Its name in a digest.
+    /// Returns the algorithm's name as it appears in a digest.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "sha256",
@@ -43,7 +41,7 @@ impl Algorithm {
 // === impl Digest ===
 
 impl Digest {
-    /// The digest with this output of the algorithm.
+    /// Creates a digest from the raw output of the hash function.
     pub fn new(algorithm: Algorithm, hash: &[u8]) -> Self {
         let mut text = format!("{}:", algorithm.name());
         for byte in hash {
@@ -52,17 +50,16 @@ impl Digest {
         Self(text.into())
     }
 
-    /// Its hash function.
     pub fn algorithm(&self) -> Algorithm {
         if self.0.starts_with("sha512") { Algorithm::Sha512 } else { Algorithm::Sha256 }
     }
 
-    /// The part after the colon.
+    /// Returns the hexadecimal hash, without the algorithm prefix.
     pub fn hex(&self) -> &str {
         &self.0[PREFIX_LENGTH..]
     }
 
-    /// The whole digest.
+    /// Returns the whole digest, including the algorithm prefix.
     pub fn as_str(&self) -> &str {
         &self.0
     }

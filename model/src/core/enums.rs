@@ -4,7 +4,7 @@ use berth_proto::AwsName;
 
 use crate::core::error::ApiError;
 
-/// Members of an enum list such as `include`; a number that the schema does not know is refused.
+/// Converts the values of an enum list field such as `include`. Rejects numbers that the schema does not define.
 pub fn members<E: TryFrom<i32> + AwsName>(member: &str, numbers: &[i32]) -> Result<Vec<E>, ApiError> {
     let read = |number: &i32| {
         E::try_from(*number).ok().filter(|value| !value.aws_name().is_empty()).ok_or_else(|| {
@@ -15,7 +15,7 @@ pub fn members<E: TryFrom<i32> + AwsName>(member: &str, numbers: &[i32]) -> Resu
     numbers.iter().map(read).collect()
 }
 
-/// A member of an enum that may be absent; a number that the schema does not know is refused.
+/// Converts an optional enum field. Rejects a number that the schema does not define.
 pub fn member<E: TryFrom<i32> + AwsName>(member: &str, number: Option<i32>) -> Result<Option<E>, ApiError> {
     Ok(members(member, number.as_slice())?.pop())
 }

@@ -1,4 +1,4 @@
-//! What the API answers when it refuses: ECS's exceptions with ECS's texts.
+//! The errors that the API returns: AWS's exceptions, with AWS's messages.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,264 +22,240 @@ pub use s3::S3Error;
 pub use sns::SnsError;
 pub use stack::StackError;
 
-/// An ECS exception. The controller's error table gives each its gRPC code and HTTP status.
+/// An AWS exception type. The controller's error table maps each to a gRPC code and an HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Exception {
-    /// A parameter is not valid.
     InvalidParameter,
-    /// The request cannot be carried out as asked.
+    /// A generic client error: the request cannot be performed as specified.
     Client,
-    /// No such cluster.
     ClusterNotFound,
-    /// Instances are still registered.
+    /// The cluster still has registered container instances.
     ClusterContainsContainerInstances,
-    /// Services are still there.
+    /// The cluster still has services.
     ClusterContainsServices,
-    /// Tasks are still there.
+    /// The cluster still has tasks.
     ClusterContainsTasks,
     /// The cluster still has a capacity provider of managed instances.
     ClusterContainsCapacityProvider,
-    /// No such service.
     ServiceNotFound,
-    /// The service is being deleted, or is.
+    /// The service is being deleted, or has been deleted.
     ServiceNotActive,
-    /// The target of an attribute is not there.
+    /// The container instance that an attribute targets does not exist.
     TargetNotFound,
-    /// No such service deployment.
     ServiceDeploymentNotFound,
-    /// No such task set.
     TaskSetNotFound,
     /// Too many attributes on one resource.
     AttributeLimitExceeded,
-    /// A limit of this deployment is reached.
+    /// A limit of this installation has been reached.
     LimitExceeded,
-    /// The same token came with other parameters.
+    /// An idempotency token was reused with different parameters.
     Conflict,
-    /// The resource of an ARN is not there.
     ResourceNotFound,
-    /// Something still uses it.
     ResourceInUse,
-    /// No such namespace.
+    /// The Service Connect namespace does not exist.
     NamespaceNotFound,
-    /// No such gateway.
     GatewayNotFound,
-    /// No such managed daemon.
     DaemonNotFound,
     /// The managed daemon is being deleted.
     DaemonNotActive,
-    /// A live tail has gone on for as long as it may.
+    /// A live tail session has reached its maximum duration.
     SessionTimeout,
-    /// The agent is as new as it can be.
+    /// The agent is already up to date.
     NoUpdateAvailable,
     /// The agent of a task cannot be reached.
     TargetNotConnected,
-    /// ECS knows it and this deployment cannot do it.
+    /// The request uses an ECS feature that this installation does not support.
     UnsupportedFeature,
-    /// There is no such version of Fargate's platform.
+    /// The Fargate platform version is unknown.
     PlatformUnknown,
-    /// That version cannot run this definition.
+    /// The Fargate platform version cannot run the task definition.
     PlatformTaskDefinitionIncompatibility,
-    /// No such parameter.
+    /// The SSM parameter does not exist.
     ParameterNotFound,
-    /// The parameter has no such version.
+    /// The SSM parameter has no such version.
     ParameterVersionNotFound,
-    /// A parameter of that name is there.
+    /// An SSM parameter with that name already exists.
     ParameterAlreadyExists,
-    /// There are as many parameters as there may be.
+    /// The limit on the number of SSM parameters has been reached.
     ParameterLimitExceeded,
-    /// Nothing of that kind has tags.
+    /// The SSM resource type cannot be tagged.
     InvalidResourceType,
-    /// What is to have tags is not there.
+    /// The SSM resource to tag does not exist.
     InvalidResourceId,
-    /// A parameter of a call about parameters or secrets is not valid.
+    /// A request field is not valid. SSM, Secrets Manager, EventBridge and other services use this exception.
     Validation,
-    /// A secret of that name is there.
+    /// A secret with that name already exists.
     ResourceExists,
-    /// A log group or stream of that name is there.
+    /// A log group, log stream or EventBridge resource with that name already exists.
     ResourceAlreadyExists,
-    /// The secret is not in a state for this.
+    /// The operation is not valid in the current state of the resource, such as a secret.
     InvalidRequest,
-    /// The caller may not.
+    /// The caller is not authorised.
     AccessDenied,
-    /// Too many calls.
+    /// The caller has exceeded the request rate limit.
     Throttling,
-    /// Our fault.
+    /// An internal server error.
     Server,
-    /// No such subnet.
     SubnetNotFound,
-    /// No such VPC.
     VpcNotFound,
-    /// No such security group.
+    /// The security group does not exist.
     GroupNotFound,
-    /// No such network interface.
+    /// The network interface does not exist.
     InterfaceNotFound,
-    /// A version of a parameter has as many labels as it may have.
+    /// A parameter version has the maximum number of labels.
     ParameterVersionLabelLimitExceeded,
-    /// The oldest version of a parameter has a label and makes no room for another.
+    /// A parameter has the maximum number of versions, and the oldest cannot be deleted because it has a label.
     ParameterMaxVersionLimitExceeded,
     /// The `AllowedPattern` of a parameter is not a regular expression.
     InvalidAllowedPattern,
     /// The value of a parameter does not match its `AllowedPattern`.
     ParameterPatternMismatch,
-    /// No such role, policy or identity provider.
+    /// The IAM entity, such as a role, policy or identity provider, does not exist.
     NoSuchEntity,
-    /// A role or an identity provider of that name is there.
+    /// An IAM entity with that name already exists.
     EntityAlreadyExists,
-    /// Something is still attached to the role.
+    /// The IAM entity cannot be deleted because it still has attachments.
     DeleteConflict,
-    /// A policy cannot be read.
+    /// A policy document cannot be parsed.
     MalformedPolicyDocument,
     /// A resource policy allows every principal, and the request blocks such policies.
     PublicPolicy,
-    /// Nobody vouches for the holder of a token.
+    /// A web identity token cannot be verified.
     InvalidIdentityToken,
-    /// The token of an identity provider is over.
+    /// A web identity token has expired.
     TokenExpired,
-    /// A security group of that name is there.
+    /// A security group with that name already exists.
     GroupDuplicate,
-    /// A security group has that rule.
+    /// The security group already has that rule.
     PermissionDuplicate,
-    /// A security group has no such rule.
+    /// The security group has no matching rule.
     PermissionNotFound,
-    /// No such rule.
+    /// No security group rule has that id.
     RuleNotFound,
-    /// Something of EC2 is still in use.
+    /// An EC2 resource is still in use.
     DependencyViolation,
-    /// No such route table.
     RouteTableNotFound,
-    /// No such instance.
+    /// The EC2 instance does not exist.
     InstanceNotFound,
-    /// What is to have tags is not there, or has none.
+    /// The EC2 resource to tag does not exist, or cannot have tags.
     TaggedNotFound,
-    /// No such application of CodeDeploy.
+    /// The CodeDeploy application does not exist.
     ApplicationNotFound,
-    /// An application of that name is there.
+    /// A CodeDeploy application with that name already exists.
     ApplicationExists,
-    /// No such deployment group.
     DeploymentGroupNotFound,
-    /// A deployment group of that name is there.
     DeploymentGroupExists,
-    /// No such deployment.
+    /// The CodeDeploy deployment does not exist.
     DeploymentNotFound,
-    /// No such named configuration.
     DeploymentConfigNotFound,
-    /// The deployment is over.
+    /// The CodeDeploy deployment has already finished.
     DeploymentCompleted,
-    /// The deployment waits for nobody.
+    /// The CodeDeploy deployment is not waiting for ContinueDeployment.
     DeploymentNotReady,
-    /// An AppSpec file cannot be read.
+    /// An AppSpec file is not valid.
     InvalidRevision,
-    /// An ARN is none of this account and region.
+    /// The ARN is not a CodeDeploy ARN of this account and region.
     InvalidArn,
-    /// No such load balancer.
     LoadBalancerNotFound,
-    /// No such listener.
     ListenerNotFound,
-    /// No such target group.
     TargetGroupNotFound,
-    /// Another load balancer has that name.
     DuplicateLoadBalancerName,
-    /// Another target group has that name.
     DuplicateTargetGroupName,
-    /// A listener has that port.
+    /// The load balancer already has a listener on that port.
     DuplicateListener,
-    /// What is asked for does not go together.
+    /// The requested load balancer settings are inconsistent.
     InvalidConfigurationRequest,
-    /// No such security group, for a load balancer.
+    /// A security group that was specified for a load balancer does not exist.
     InvalidSecurityGroup,
-    /// A target cannot be registered.
+    /// A target cannot be registered in the target group.
     InvalidTarget,
-    /// What is to be done with a request makes no sense.
+    /// An action of a listener or listener rule is not valid.
     InvalidLoadBalancerAction,
-    /// A load balancer or one of its parts is protected from this.
+    /// The operation is not allowed on this load balancer resource, such as deleting a default rule.
     OperationNotPermitted,
-    /// Another rule has that priority.
+    /// Another listener rule has that priority.
     PriorityInUse,
-    /// No such rule of a listener.
+    /// The listener rule does not exist.
     BalancerRuleNotFound,
-    /// There are as many load balancers as there may be.
     TooManyLoadBalancers,
-    /// A load balancer has as many listeners as it may have.
+    /// A load balancer has the maximum number of listeners.
     TooManyListeners,
-    /// A load balancer has as many rules as it may have.
+    /// A load balancer has the maximum number of rules.
     TooManyRules,
-    /// There are as many target groups as there may be.
     TooManyTargetGroups,
-    /// A target group has as many targets as it may have.
+    /// A target group has the maximum number of targets.
     TooManyTargets,
-    /// A resource has as many tags as it may have.
+    /// An Elastic Load Balancing resource has the maximum number of tags.
     TooManyTags,
-    /// A load balancer forwards to as many target groups as it may.
+    /// A load balancer forwards to the maximum number of target groups.
     TooManyUniqueTargetGroups,
-    /// No such certificate, for a listener.
+    /// A certificate that was specified for a listener does not exist.
     CertificateNotFound,
-    /// No such policy of TLS.
     SslPolicyNotFound,
-    /// A listener has as many certificates as it may have.
+    /// A listener has the maximum number of certificates.
     TooManyCertificates,
-    /// A listener and a target group speak different protocols.
+    /// The protocols of a listener and a target group are not compatible.
     IncompatibleProtocols,
-    /// A call about names of services makes no sense.
+    /// A Cloud Map or IAM request is not valid.
     InvalidInput,
-    /// A namespace of that name is there.
+    /// A Cloud Map namespace with that name already exists.
     NamespaceAlreadyExists,
-    /// No such namespace, for those who ask for names.
+    /// The Cloud Map namespace does not exist.
     DiscoveryNamespaceNotFound,
-    /// No such name of a service.
+    /// The Cloud Map service does not exist.
     DiscoveryNameNotFound,
-    /// Nobody is registered so.
+    /// The Cloud Map instance is not registered.
     DiscoveryInstanceNotFound,
-    /// A name is there already.
+    /// A Cloud Map service with that name already exists.
     DiscoveryNameExists,
-    /// A namespace or a name is still needed.
+    /// A Cloud Map resource is still in use.
     DiscoveryInUse,
-    /// There are as many names as there may be.
+    /// A Cloud Map limit has been reached.
     DiscoveryLimitExceeded,
-    /// Nobody tells the health of these instances.
+    /// The Cloud Map service has no custom health check.
     CustomHealthNotFound,
-    /// No such operation, or none that is remembered.
+    /// The Cloud Map operation does not exist, or is not retained any more.
     OperationNotFound,
-    /// A name has as many attributes as it may have.
+    /// A Cloud Map service has the maximum number of attributes.
     NameAttributesLimitExceeded,
-    /// A resource has as many tags as it may have.
+    /// A Cloud Map or Application Auto Scaling resource has the maximum number of tags.
     TooManyTagsOfResource,
-    /// Nothing of that name scales, or has it do so.
+    /// The scalable target, scaling policy or scheduled action does not exist.
     ObjectNotFound,
-    /// A value of a call about metrics or alarms is not valid.
+    /// A value in a CloudWatch request is not valid.
     InvalidParameterValue,
-    /// A call about metrics or alarms lacks something.
+    /// A CloudWatch request lacks a required parameter.
     MissingRequiredParameter,
-    /// What such a call says does not go together.
+    /// A request has parameters that cannot be used together.
     InvalidParameterCombination,
-    /// A page of metrics or alarms cannot be found.
+    /// The pagination token of a CloudWatch or EC2 Auto Scaling request is not valid.
     InvalidNextToken,
     /// The attributes of a CloudTrail lookup are not valid.
     InvalidLookupAttributes,
-    /// Its start is after its end.
+    /// The start time of a CloudTrail lookup is after its end time.
     InvalidTimeRange,
-    /// Its page size is out of range.
+    /// The page size of a CloudTrail lookup is out of range.
     InvalidMaxResults,
-    /// Its pagination token is not valid.
+    /// The pagination token of a CloudTrail lookup is not valid.
     InvalidLookupToken,
-    /// Its event category is unknown.
+    /// The event category of a CloudTrail lookup is unknown.
     InvalidEventCategory,
-    /// No such alarm.
     AlarmNotFound,
-    /// There are as many alarms as there may be.
+    /// The limit on the number of alarms or alarm mute rules has been reached.
     AlarmLimitExceeded,
-    /// Something that was said of an alarm cannot be read.
+    /// An alarm's `StateReasonData` is not valid JSON.
     InvalidFormat,
-    /// The text is not an event pattern.
+    /// An EventBridge event pattern is not valid.
     InvalidEventPattern,
     /// The body of a dashboard is not valid.
     InvalidDashboard,
-    /// An alarm is needed by another.
+    /// An alarm cannot be deleted because a composite alarm refers to it.
     ResourceConflict,
     /// An exception that only ECR has.
     Ecr(EcrError),
     /// An error code that only S3 has.
     S3(S3Error),
-    /// An error code of launch templates, instance types or images.
+    /// An EC2 error code for VPCs, launch templates, instance types or images.
     Ec2(Ec2Error),
     /// An error code that only EC2 Auto Scaling has.
     Asg(AsgError),
@@ -289,21 +265,20 @@ pub enum Exception {
     CodeDeploy(CodeDeployError),
     /// An error code that only Classic Load Balancers have.
     Elb(ElbError),
-    /// Of CloudFormation.
+    /// An error code that only CloudFormation has.
     Stack(StackError),
-    /// Of SNS.
+    /// An error code of SNS.
     Sns(SnsError),
 }
 
-/// A refusal: which exception, and a text that says what was wrong with which input.
+/// An API error: the exception type, and a message that explains what was wrong with which input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// The kind.
     pub exception: Exception,
-    /// For people; ECS's own text where it has one, because tools match on it.
+    /// The human-readable message. It uses ECS's wording where ECS has one, because tools match on it.
     pub message: String,
-    /// ARNs of what is in the way; only `ConflictException` shows them.
+    /// The ARNs of the conflicting resources. Only `ConflictException` returns them.
     #[serde(default)]
     pub resource_ids: Vec<String>,
 }
@@ -311,7 +286,7 @@ pub struct ApiError {
 // === impl Exception ===
 
 impl Exception {
-    /// The name on the wire, such as `ClusterNotFoundException`.
+    /// Returns the name that is sent to clients, such as `ClusterNotFoundException`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Asg(error) => error.name(),
@@ -455,42 +430,41 @@ impl Exception {
 // === impl ApiError ===
 
 impl ApiError {
-    /// A refusal of this kind with this text.
     pub fn new(exception: Exception, message: impl Into<String>) -> Self {
         Self { exception, message: message.into(), resource_ids: Vec::new() }
     }
 
-    /// The same refusal, with the ARNs of what is in the way.
+    /// Attaches the ARNs of the conflicting resources to this error.
     pub fn about(self, resource_ids: Vec<String>) -> Self {
         Self { resource_ids, ..self }
     }
 
-    /// `InvalidParameterException`.
+    /// Creates an `InvalidParameterException`.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Exception::InvalidParameter, message)
     }
 
-    /// `ClientException`.
+    /// Creates a `ClientException`.
     pub fn client(message: impl Into<String>) -> Self {
         Self::new(Exception::Client, message)
     }
 
-    /// `ClusterNotFoundException` with ECS's text.
+    /// Creates a `ClusterNotFoundException` with ECS's message.
     pub fn cluster_not_found() -> Self {
         Self::new(Exception::ClusterNotFound, "Cluster not found.")
     }
 
-    /// The same of a cluster that was deleted, and is still described.
+    /// Creates the `ClusterNotFoundException` for a cluster that was deleted but can still be described.
     pub fn cluster_inactive() -> Self {
         Self::new(Exception::ClusterNotFound, "The referenced cluster was inactive.")
     }
 
-    /// `ServiceNotFoundException` with ECS's text.
+    /// Creates a `ServiceNotFoundException` with ECS's message.
     pub fn service_not_found() -> Self {
         Self::new(Exception::ServiceNotFound, "Service not found.")
     }
 
-    /// `ServiceNotActiveException` with ECS's text.
+    /// Creates a `ServiceNotActiveException` with ECS's message.
     pub fn service_not_active() -> Self {
         Self::new(Exception::ServiceNotActive, "Service was not ACTIVE.")
     }

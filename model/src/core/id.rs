@@ -1,4 +1,4 @@
-//! Identifiers: a type each, so that a task cannot be looked up with an instance's id.
+//! Identifiers. Each kind has a separate type, so that a task cannot be looked up with an instance's id.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Index of a log entry, and so the version of the whole state after it.
+/// The index of a Raft log entry, which is also the version of the whole state after that entry.
 pub type Revision = u64;
 
-/// Counts the changes of what one object is wanted to be. Commands of planners carry the one they read.
+/// Counts the changes to one object's desired state. A planner's command carries the generation that the planner read.
 pub type Generation = u64;
 
-/// The text is not an identifier of this kind.
+/// The error for a string that is not a valid identifier of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]
 pub struct ParseIdError {
@@ -29,12 +29,11 @@ macro_rules! name_type {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Wraps a name that was checked by whoever took it in.
+            /// Wraps a name without checking it. The caller must have validated it.
             pub fn new(name: &str) -> Self {
                 Self(Arc::from(name))
             }
 
-            /// The name itself.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -67,7 +66,7 @@ macro_rules! name_type {
 }
 
 name_type! {
-    /// A region: what is made in one is not seen in another.
+    /// The name of a region. Resources in one region are not visible in another.
     Region
 }
 name_type! {
@@ -79,22 +78,23 @@ name_type! {
     ServiceName
 }
 name_type! {
-    /// Name that the revisions of a task definition share.
+    /// The name of a task definition family, which all its revisions share.
     Family
 }
 
-/// The start of the service names and families that belong to managed daemons. A name in a request cannot contain a dot.
+/// The prefix of the service names and task definition families that belong to managed daemons. Users cannot claim it,
+/// because a name in a request cannot contain a dot.
 const DAEMON_PREFIX: &str = "daemon.";
 
 macro_rules! daemon_names {
     ($($name:ident),*) => {$(
         impl $name {
-            /// The reserved name under which a managed daemon, or its task definition family, is stored.
+            /// Returns the reserved name under which a managed daemon, or its task definition family, is stored.
             pub fn of_daemon(name: &str) -> Self {
                 Self::new(&format!("{DAEMON_PREFIX}{name}"))
             }
 
-            /// The name that users know, if this is such a reserved name.
+            /// Returns the daemon's user-visible name, or `None` if this name does not belong to a managed daemon.
             pub fn daemon(&self) -> Option<&str> {
                 self.0.strip_prefix(DAEMON_PREFIX)
             }
@@ -112,12 +112,12 @@ macro_rules! hex_id {
         pub struct $name(#[serde(with = "hex_bytes")] u128);
 
         impl $name {
-            /// From the random number that makes it unique.
+            /// Creates an id from a random number.
             pub const fn new(number: u128) -> Self {
                 Self(number)
             }
 
-            /// The number itself.
+            /// Returns the id as a number.
             pub const fn number(self) -> u128 {
                 self.0
             }
@@ -150,18 +150,18 @@ macro_rules! hex_id {
 }
 
 hex_id! {
-    /// A task: 32 hexadecimal digits.
+    /// The id of a task, written as 32 hexadecimal digits.
     TaskId, "a task id of 32 hexadecimal digits"
 }
 hex_id! {
-    /// A container instance: 32 hexadecimal digits.
+    /// The id of a container instance, written as 32 hexadecimal digits.
     InstanceId, "a container instance id of 32 hexadecimal digits"
 }
 
 // === impl InstanceId ===
 
 impl InstanceId {
-    /// Where a task is that waits for a place, or never got one.
+    /// The placeholder instance of a task that is waiting to be placed, or was never placed.
     pub const NOWHERE: Self = Self(0);
 }
 
@@ -193,22 +193,23 @@ mod hex_bytes {
     }
 }
 
-/// A stream of identifiers that follows from its seed. The seed comes from outside: nothing here is random.
+/// A deterministic generator of identifiers. The caller supplies the seed, because the model has no source of
+/// randomness.
 #[derive(Clone, Debug)]
 pub struct Ids(u128);
 
 // === impl Ids ===
 
 impl Ids {
-    /// The stream of this seed, which should be random and used once.
+    /// Creates a generator. The seed should be random and used only once.
     pub const fn from_seed(seed: u128) -> Self {
         Self(seed)
     }
 
-    /// The next 128 bits.
+    /// Returns the next 128 pseudo-random bits.
     pub fn number(&mut self) -> u128 {
-        // A Weyl sequence through the finaliser of SplitMix64 on either half: ids of one seed never repeat, because the
-        // step is odd and both halves of the mix can be undone.
+        // A Weyl sequence, with the SplitMix64 finaliser applied to each half. The ids of one seed never repeat,
+        // because the step is odd and the mixing of both halves is invertible.
         const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
         self.0 = self.0.wrapping_add(STEP);
         let (high, low) = (mix(high_half(self.0)), low_half(self.0));
@@ -216,27 +217,27 @@ impl Ids {
         u128::from(high) << 64 | u128::from(low)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 pseudo-random bits.
     pub fn short(&mut self) -> u64 {
         low_half(self.number())
     }
 
-    /// A new task id.
+    /// Generates a task id.
     pub fn task(&mut self) -> TaskId {
         TaskId::new(self.number())
     }
 
-    /// A new deployment id.
+    /// Generates a deployment id.
     pub fn deployment(&mut self) -> DeploymentId {
         DeploymentId::new(self.short())
     }
 
-    /// A new service deployment id.
+    /// Generates a service deployment id.
     pub fn service_deployment(&mut self) -> ServiceDeploymentId {
         ServiceDeploymentId::new(self.number())
     }
 
-    /// A new hook id.
+    /// Generates a hook id.
     pub fn hook(&mut self) -> HookId {
         HookId::new(self.number())
     }
@@ -256,12 +257,12 @@ fn mix(mut number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-/// A service deployment, written as 21 letters and digits.
+/// The id of a service deployment, written as 21 letters and digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ServiceDeploymentId(#[serde(with = "hex_bytes")] u128);
 
-/// A hook at one stage of one service deployment, written as a UUID.
+/// The id of a lifecycle hook's run at one stage of one service deployment, written as a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HookId(#[serde(with = "hex_bytes")] u128);
@@ -272,7 +273,7 @@ impl ServiceDeploymentId {
     const DIGITS: &'static [u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     const LENGTH: u32 = 21;
 
-    /// From a random number; kept to what 21 letters and digits can say.
+    /// Creates an id from a random number, reduced to the range of 21 base-62 digits.
     pub const fn new(number: u128) -> Self {
         Self(number % 62_u128.pow(Self::LENGTH))
     }
@@ -311,7 +312,7 @@ impl FromStr for ServiceDeploymentId {
 // === impl HookId ===
 
 impl HookId {
-    /// From the random number that makes it unique.
+    /// Creates an id from a random number.
     pub const fn new(number: u128) -> Self {
         Self(number)
     }
@@ -338,12 +339,11 @@ impl FromStr for HookId {
     }
 }
 
-/// A service: its cluster and its name.
+/// Identifies a service by its cluster and its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServiceKey {
-    /// The cluster it belongs to.
     pub cluster: ClusterName,
-    /// Its name, unique among the ACTIVE and DRAINING services of the cluster.
+    /// The service name, which is unique among the cluster's ACTIVE and DRAINING services.
     pub name: ServiceName,
 }
 
@@ -356,9 +356,8 @@ impl fmt::Display for ServiceKey {
 /// One revision of a task definition, written `family:revision`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TaskDefinitionKey {
-    /// The family.
     pub family: Family,
-    /// Counts up from 1 within the family and is never used again.
+    /// The revision number. It starts at 1 in each family and is never reused.
     pub revision: u32,
 }
 
@@ -380,7 +379,7 @@ impl FromStr for TaskDefinitionKey {
     }
 }
 
-/// A deployment of a service, written `ecs-svc/` and 19 digits.
+/// The id of a deployment of a service, written as `ecs-svc/` and 19 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DeploymentId(u64);
@@ -388,13 +387,13 @@ pub struct DeploymentId(u64);
 // === impl DeploymentId ===
 
 impl DeploymentId {
-    /// From a random number; kept to the 19 digits that ECS prints.
+    /// Creates an id from a random number, reduced to the 19 digits that ECS uses.
     pub const fn new(number: u64) -> Self {
         const LOWEST: u64 = 1_000_000_000_000_000_000;
         Self(LOWEST + number % (9 * LOWEST - 1))
     }
 
-    /// The digits as a number.
+    /// Returns the numeric part of the id.
     pub const fn number(self) -> u64 {
         self.0
     }

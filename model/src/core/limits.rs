@@ -1,36 +1,41 @@
 //! Limits that are not specific to one service, and what happens when each is reached.
 
-/// Events kept per service; the oldest goes first. Source: ECS API, `Service.events` "up to 100".
+/// The number of events that a service retains; the oldest is dropped first. Source: ECS API, `Service.events` "up to
+/// 100".
 pub const EVENTS_PER_SERVICE: usize = 100;
 
-/// Service deployments that a service remembers; the oldest goes first, and with it the revisions that only it refers to.
+/// The number of service deployments that a service retains. The oldest is dropped first, with the service revisions
+/// that only it refers to.
 pub const SERVICE_DEPLOYMENTS: usize = 100;
 
-/// STOPPED tasks that stay describable; beyond it the oldest go before their time.
+/// The maximum number of STOPPED tasks that can still be described. Beyond it, the oldest are removed before their
+/// retention period ends.
 pub const STOPPED_TASKS: usize = 20_000;
 
-/// Entries of the history that `berth events` shows; the oldest goes first.
+/// The number of entries in the history that `berth events` shows; the oldest is dropped first.
 pub const HISTORY_ENTRIES: usize = 5_000;
 
-/// Tasks that one command starts; a planner splits what is more.
+/// The maximum number of tasks that one command starts. Planners split larger batches.
 pub const TASKS_PER_COMMAND: usize = 500;
 
-/// Names that one DescribeClusters, DescribeTasks or DescribeContainerInstances has; a longer list is refused.
-/// Source: ECS API.
+/// The maximum number of names in one DescribeClusters, DescribeTasks or DescribeContainerInstances request; a longer
+/// list is rejected. Source: ECS API.
 pub const NAMES_PER_DESCRIBE: usize = 100;
 
-/// Security groups of a region; one more is refused. Source: VPC quotas, "VPC security groups per Region".
+/// The maximum number of security groups in a region; further groups are rejected. Source: VPC quotas, "VPC security
+/// groups per Region".
 pub const SECURITY_GROUPS: usize = 2_500;
 
-/// Bytes of the events of one answer; more come with the next. Source: CloudWatch Logs API.
+/// The maximum size of the log events in one response; the rest follow on the next page. Source: CloudWatch Logs API.
 pub const LOG_BYTES_PER_ANSWER: usize = 1 << 20;
 
-/// Regions beside the deployment's own that something is in; one more is refused. AWS has fewer than half as many.
+/// The maximum number of non-empty regions besides the installation's home region; further regions are rejected. AWS
+/// has fewer than half as many.
 pub const REGIONS: usize = 100;
 
-/// Rules of a load balancer, those by default not counted. See [`crate::elbv2::limits::BALANCERS`].
+/// The maximum number of rules of a load balancer, excluding default rules. See [`crate::elbv2::limits::BALANCERS`].
 pub const RULES_PER_BALANCER: usize = 100;
 
-/// Nested groups and repetitions of any regular expression; a deeper one is rejected. The compiler recurses, and with the
-/// library's default of 250 it overflows the stack of an unoptimised build.
+/// The maximum nesting depth of groups and repetitions in a regular expression; a deeper one is rejected. The regex
+/// compiler recurses, and with the library's default of 250 it overflows the stack of an unoptimised build.
 pub const REGEX_DEPTH: u32 = 64;

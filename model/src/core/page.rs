@@ -1,7 +1,7 @@
-//! Pages of lists: `maxResults`, and a `nextToken` that says after which entry to go on.
+//! Pagination of lists with `maxResults` and `nextToken`.
 //!
-//! A token holds the sort key of the last entry of its page, so that entries which come and go meanwhile neither repeat
-//! nor hide others.
+//! A token holds the sort key of the last entry of its page, so entries that are added or removed between requests do
+//! not cause other entries to be repeated or skipped.
 
 use std::cmp::Ordering;
 use std::fmt::Write as _;
@@ -12,13 +12,12 @@ use crate::core::error::ApiError;
 /// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// Its entries.
     pub items: Vec<T>,
-    /// Where the next page begins, if there is one.
+    /// The token for the next page; `None` on the last page.
     pub next_token: Option<String>,
 }
 
-/// Which page is asked for.
+/// The requested page: the key after which it starts, and its maximum size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bounds {
     after: Option<String>,
@@ -34,18 +33,18 @@ pub enum Order {
     Descending,
 }
 
-/// Most entries of a page. Source: ECS API, every List operation.
+/// The maximum page size. Source: ECS API, every List operation.
 pub const MAX_RESULTS: i32 = 100;
 
-/// Entries of a page when the request does not say, but for ListServices.
+/// The default page size of all ECS List operations except ListServices.
 pub const DEFAULT_RESULTS: usize = 100;
 
-/// Reads the paging members of a request whose pages have `default` entries unless it says otherwise.
+/// Parses a request's pagination fields. `default` is the page size if the request has none.
 pub fn parse(next_token: Option<&str>, max_results: Option<i32>, default: usize) -> Result<Bounds, ApiError> {
     parse_up_to(MAX_RESULTS, next_token, max_results, default)
 }
 
-/// As [`parse`], for an API whose pages have up to `most` entries.
+/// Parses a request's pagination fields like [`parse`], but allows page sizes up to `most`.
 pub fn parse_up_to(
     most: i32,
     next_token: Option<&str>,
@@ -74,18 +73,18 @@ fn invalid_token() -> ApiError {
 // === impl Bounds ===
 
 impl Bounds {
-    /// The key of the last entry of the page before.
+    /// Parses the key of the previous page's last entry. Returns `None` for the first page.
     pub fn after<K: FromStr>(&self) -> Result<Option<K>, ApiError> {
         self.after.as_deref().map(|key| key.parse().map_err(|_| invalid_token())).transpose()
     }
 
-    /// The same, of entries whose keys are names.
+    /// Returns the key of the previous page's last entry, for lists whose keys are names.
     pub fn after_name<K: for<'a> From<&'a str>>(&self) -> Option<K> {
         self.after.as_deref().map(K::from)
     }
 
-    /// Takes the page from entries that are those after [`Self::after`], in the order of their keys. No more of them are
-    /// looked at than the page has, and one.
+    /// Takes the page from `items`, which must start after [`Self::after`] and be sorted by key. Consumes at most one
+    /// item more than the page holds.
     pub fn take<T>(self, items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> String) -> Page<T> {
         let mut left = items.into_iter();
         let items: Vec<T> = left.by_ref().take(self.limit).collect();
@@ -94,7 +93,7 @@ impl Bounds {
         Page { items, next_token }
     }
 
-    /// Cuts the page out of a whole list. `key` must differ between entries; the list is sorted by it.
+    /// Extracts the page from a complete list, which this function sorts by `key`. Keys must be unique.
     pub fn cut<T>(
         self,
         items: impl IntoIterator<Item = T>,
@@ -106,7 +105,8 @@ impl Bounds {
         Page { items: places.into_iter().filter_map(|place| items[place].take()).collect(), next_token }
     }
 
-    /// Where the entries of the page are among these keys. Sorting is much code, and this way there is one for all lists.
+    /// Returns the indexes in `keys` of the page's entries. It is not generic, so that the sorting code is compiled
+    /// once for all lists.
     fn places(self, keys: &mut dyn Iterator<Item = String>, order: Order) -> Page<usize> {
         let compare = |a: &str, b: &str| match order {
             Order::Ascending => a.cmp(b),
@@ -127,7 +127,7 @@ impl Bounds {
     }
 }
 
-/// Hexadecimal, because clients pass tokens through shells and URLs.
+/// Encodes a sort key as a token. Tokens are hexadecimal, because clients pass them through shells and URLs.
 fn token_of(key: &str) -> String {
     key.bytes().fold(String::with_capacity(key.len() * 2), |mut token, byte| {
         write!(token, "{byte:02x}").expect("writing into a string cannot fail");

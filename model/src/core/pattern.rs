@@ -1,6 +1,6 @@
-//! Patterns in which `*` stands for any text and `?` for any character, as AWS has them in filters and policies.
+//! Wildcard patterns, as in AWS filters and policies: `*` matches any text, and `?` matches any one character.
 
-/// Whether a text matches a pattern. The work is at most [`cost`].
+/// Returns whether `text` matches `pattern`. The work is bounded by [`cost`].
 pub fn is_like(text: &str, pattern: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
         return strip(text.chars(), pattern.chars()).is_some_and(|rest| rest.as_str().is_empty());
@@ -10,23 +10,24 @@ pub fn is_like(text: &str, pattern: &str) -> bool {
     if strip(between.by_ref().rev(), last.chars().rev()).is_none() {
         return false;
     }
-    // The leftmost match of each part leaves the most for the others, so nothing is tried twice.
+    // The leftmost match of each part leaves the most text for the later parts, so no backtracking is needed.
     middle.split('*').try_fold(between.as_str(), after).is_some()
 }
 
-/// The steps that [`is_like`] takes at most for a pattern: so many for each text, and so many for each byte of it.
+/// Returns an upper bound on the steps that [`is_like`] takes with this pattern: a fixed number per call, and a number
+/// per byte of text.
 pub fn cost(pattern: &str) -> (usize, usize) {
     let searched = pattern.split_once('*').and_then(|(_, rest)| rest.rsplit_once('*'));
     let parts = searched.into_iter().flat_map(|(middle, _)| middle.split('*'));
     (pattern.len(), parts.filter(|part| part.contains('?')).map(str::len).max().unwrap_or(1))
 }
 
-/// The rest of a text that begins with a part of a pattern.
+/// Strips a prefix that matches `part` from `text`. Returns `None` if the text does not start with a match.
 fn strip<T: Iterator<Item = char>>(mut text: T, mut part: impl Iterator<Item = char>) -> Option<T> {
     part.all(|expected| text.next().is_some_and(|found| expected == '?' || expected == found)).then_some(text)
 }
 
-/// What follows the first match of a part of a pattern.
+/// Returns the text after the first match of `part`, a piece of a pattern without `*`.
 fn after<'a>(text: &'a str, part: &str) -> Option<&'a str> {
     if !part.contains('?') {
         return text.split_once(part).map(|(_, rest)| rest);

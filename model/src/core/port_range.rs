@@ -1,17 +1,17 @@
-//! Ports in a row, as ECS writes them: `8000-8010`. A range has at least two ports, and none is port 0.
+//! Port ranges in ECS's syntax, such as `8000-8010`. A range has at least two ports, and does not include port 0.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// Ports in a row, the first and the last included.
+/// An inclusive range of ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortRange {
     first: u16,
     last: u16,
 }
 
-/// A text that is no range of ports.
+/// The error for a string that is not a valid port range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it must be two ports from 1 to 65535 separated by a hyphen, the lower first.")]
 pub struct NotARange;
@@ -19,28 +19,29 @@ pub struct NotARange;
 // === impl PortRange ===
 
 impl PortRange {
-    /// The range from `first` and further ports after it; none when it would be a single port or go past the last there is.
+    /// Creates the range of `first` and the `further` ports after it. Returns `None` if the range would be a single
+    /// port, start at 0 or go past 65535.
     pub fn new(first: u16, further: u16) -> Option<Self> {
         let last = first.checked_add(further)?;
         (first > 0 && further > 0).then_some(Self { first, last })
     }
 
-    /// Its lowest port.
+    /// Returns the lowest port.
     pub fn first(self) -> u16 {
         self.first
     }
 
-    /// How many ports follow the first.
+    /// Returns the number of ports after the first.
     pub fn further(self) -> u16 {
         self.last - self.first
     }
 
-    /// Every port of it.
+    /// Returns all ports in the range.
     pub fn ports(self) -> RangeInclusive<u16> {
         self.first..=self.last
     }
 
-    /// Whether a port is in both.
+    /// Returns whether the two ranges share a port.
     pub fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }

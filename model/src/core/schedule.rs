@@ -1,6 +1,7 @@
-//! Times that come again: `cron(0 6 * * ? *)`, `rate(5 minutes)` and `at(2027-01-05T08:00:00)`, as AWS writes them.
+//! Schedule expressions in AWS's syntax: `cron(0 6 * * ? *)`, `rate(5 minutes)` and `at(2027-01-05T08:00:00)`.
 //!
-//! A time that a clock skips comes at the first moment after the gap, one that it repeats comes once. Numbers of weekdays begin with 1 for Sunday.
+//! A cron time that a daylight saving change skips fires at the first moment after the gap, and a repeated time fires
+//! once. Weekday numbers start with 1 for Sunday.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::core::time::Timestamp;
 
 mod dialect;
 
-/// When something happens.
+/// A parsed schedule expression with its time zone.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     times: Times,
@@ -27,53 +28,47 @@ enum Times {
     At(NaiveDateTime),
 }
 
-/// Why a text is no schedule.
+/// An error in a schedule expression or its time zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
-    /// It is none of the three kinds.
+    /// The expression is not `cron(...)`, `rate(...)` or `at(...)`.
     #[error(
         "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week year), \
          rate(number unit) or at(yyyy-mm-ddThh:mm:ss)"
     )]
     Kind(String),
-    /// The fields of a cron expression.
+    /// The fields of a cron expression are not valid.
     #[error(
         "{text:?} is not a cron expression with the fields minutes, hours, day of month, month, day of week \
          and year: {cause}"
     )]
     Cron {
-        /// What was given.
         text: String,
-        /// What is wrong with it.
         cause: String,
     },
-    /// The fields of a cron expression of a rule that mutes.
+    /// The fields of an alarm mute rule's five-field cron expression are not valid.
     #[error(
         "{text:?} is not a cron expression with the fields minutes, hours, day of month, month and day of \
          week: {cause}"
     )]
     Crontab {
-        /// What was given.
         text: String,
-        /// What is wrong with it.
         cause: String,
     },
-    /// It is neither of the two kinds that mute.
+    /// The schedule of an alarm mute rule is neither `cron(...)` nor `at(...)`.
     #[error(
         "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week) or \
          at(yyyy-mm-ddThh:mm)"
     )]
     Mute(String),
-    /// The number and the unit of a rate.
     #[error(
         "{0:?} is not a valid rate: use a number and minute, minutes, hour, hours, day or days, such as \
          rate(5 minutes)"
     )]
     Rate(String),
-    /// The time of an `at`.
+    /// The time in `at(...)` is not valid.
     #[error("{0:?} is not a valid time: use yyyy-mm-ddThh:mm:ss")]
     At(String),
-    /// The name of a time zone.
     #[error("{0:?} is not a valid time zone: use a name such as Europe/Berlin")]
     Zone(String),
 }
@@ -81,7 +76,7 @@ pub enum Mistake {
 // === impl Schedule ===
 
 impl Schedule {
-    /// Reads a schedule; an empty zone is UTC.
+    /// Parses a schedule expression. An empty `zone` means UTC.
     pub fn parse(text: &str, zone: &str) -> Result<Self, Mistake> {
         let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
         let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
@@ -99,7 +94,8 @@ impl Schedule {
         Ok(Self { times, zone })
     }
 
-    /// The same of a rule that mutes alarms: `cron(...)` has five fields, as `crontab` has them, and `at(...)` no seconds.
+    /// Parses the schedule of an alarm mute rule, in which `cron(...)` has the five fields of `crontab`, and `at(...)`
+    /// has no seconds.
     pub fn parse_mute(text: &str, zone: &str) -> Result<Self, Mistake> {
         let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
         let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
@@ -121,7 +117,7 @@ impl Schedule {
         Ok(Self { times, zone })
     }
 
-    /// The next time after this one; a rate counts from `origin`. None when there is none any more.
+    /// Returns the first occurrence after `after`, or `None` if there are no more. A rate counts from `origin`.
     pub fn next(&self, after: Timestamp, origin: Timestamp) -> Option<Timestamp> {
         match &self.times {
             Times::Cron(cron) => {
@@ -136,7 +132,7 @@ impl Schedule {
                 Some(origin.plus(period.checked_mul(periods)?))
             }
             Times::At(time) => {
-                // What a clock skips is an hour later, which is where it goes on.
+                // A local time that a daylight saving change skips is moved one hour later.
                 let local = self.zone.from_local_datetime(time).earliest();
                 let local = local.or_else(|| {
                     self.zone
@@ -149,7 +145,7 @@ impl Schedule {
     }
 }
 
-/// Six fields, or seven that begin with seconds.
+/// Parses a cron expression with six fields, or with seven fields that start with the seconds.
 fn cron(fields: &str) -> Result<Times, Mistake> {
     let wrong = |cause: String| Mistake::Cron { text: fields.to_owned(), cause };
     let text = match fields.split_whitespace().count() {
@@ -167,7 +163,7 @@ fn cron(fields: &str) -> Result<Times, Mistake> {
     dialect::parse(&parser, &text).map(|cron| Times::Cron(Box::new(cron))).map_err(wrong)
 }
 
-/// `5 minutes`. One is a minute, more are minutes.
+/// Parses a rate such as `5 minutes`. The unit must be singular for 1, and plural otherwise.
 fn period(text: &str) -> Option<Duration> {
     let (number, unit) = text.trim().split_once(' ')?;
     let number = number.parse::<u32>().ok().filter(|number| *number > 0)?;
@@ -191,18 +187,18 @@ mod tests {
 
     #[test]
     fn times_come_as_the_clocks_of_their_zone_say() {
-        // schedule, zone, after, next
+        // Columns: the schedule, its time zone, a time, and the expected next occurrence after that time.
         let rows = [
             ("cron(0 6 * * ? *)", "Europe/Berlin", "2027-01-05T00:00:00Z", "2027-01-05T05:00:00Z"),
             ("cron(0 6 * * ? *)", "Europe/Berlin", "2027-07-05T00:00:00Z", "2027-07-05T04:00:00Z"),
-            // The clock goes from 02:00 to 03:00.
+            // Daylight saving time starts: the clock jumps from 02:00 to 03:00.
             ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-28T01:00:00Z"),
-            // The hour comes twice.
+            // Daylight saving time ends: the hour from 02:00 occurs twice.
             ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-10-30T12:00:00Z", "2027-10-31T00:30:00Z"),
             ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"),
             ("at(2027-01-05T08:00:00)", "Asia/Tokyo", "2027-01-01T00:00:00Z", "2027-01-04T23:00:00Z"),
             ("cron(0/15 * * * ? *)", "", "2027-01-05T00:16:00Z", "2027-01-05T00:30:00Z"),
-            // Monday, 4 January.
+            // Weekday 2 is Monday, and the next Monday is 4 January.
             ("cron(0 9 ? * 2 *)", "", "2027-01-01T00:00:00Z", "2027-01-04T09:00:00Z"),
             ("cron(0 9 ? * MON-FRI *)", "", "2027-01-01T10:00:00Z", "2027-01-04T09:00:00Z"),
             ("cron(0 9 L * ? *)", "", "2027-02-01T00:00:00Z", "2027-02-28T09:00:00Z"),

@@ -1,4 +1,4 @@
-//! Tags of any resource.
+//! Validates and updates resource tags, for all services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::error::ApiError;
 
-/// Tags of one resource. Source: ECS API, `Tag`.
+/// The maximum number of tags on a resource. Source: ECS API, `Tag`.
 pub const TAGS_PER_RESOURCE: usize = 50;
 const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
 
-/// A tag of any resource.
+/// A resource tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tag {
-    /// Unique on its resource.
+    /// The key, which is unique among the resource's tags.
     pub key: String,
-    /// May be empty.
+    /// The value, which may be empty.
     pub value: String,
 }
 
-/// Reads tags, which must be few, short, unique, and not AWS's own.
+/// Validates tags: their number, lengths and characters, and that keys are unique and do not start with `aws:`.
 pub fn parse(tags: &[pb::Tag]) -> Result<Vec<Tag>, ApiError> {
     if tags.len() > TAGS_PER_RESOURCE {
         let message = format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {}.", tags.len());
@@ -42,7 +42,7 @@ pub fn parse(tags: &[pb::Tag]) -> Result<Vec<Tag>, ApiError> {
     Ok(parsed)
 }
 
-/// Reads the tags of services that have a message of their own for them; by their keys.
+/// Validates tags given as key-value pairs, for services that do not use ECS's `Tag` message. Returns them as a map.
 pub(crate) fn of_pairs<'a>(
     pairs: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<BTreeMap<String, String>, ApiError> {
@@ -52,9 +52,9 @@ pub(crate) fn of_pairs<'a>(
     Ok(tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
 }
 
-/// The tags of a resource after removing the keys in `remove` and then setting those in `put`.
+/// Returns the tags of a resource after removing the keys in `remove` and then setting the tags in `put`.
 ///
-/// Every service has its own error for too many tags: `too_many` builds it from the resulting count.
+/// Each service has a different error for too many tags: `too_many` builds it from the resulting count.
 pub(crate) fn update(
     current: &BTreeMap<String, String>,
     put: BTreeMap<String, String>,
@@ -67,13 +67,13 @@ pub(crate) fn update(
     if tags.len() > TAGS_PER_RESOURCE { Err(too_many(tags.len())) } else { Ok(tags) }
 }
 
-/// Tags of a message that was admitted.
+/// Converts the tags of a message that has already been validated.
 pub fn parse_stored(tags: &[pb::Tag]) -> Vec<Tag> {
     let parse = |tag: &pb::Tag| Tag { key: tag.key().to_owned(), value: tag.value().to_owned() };
     tags.iter().map(parse).collect()
 }
 
-/// Tags as messages.
+/// Converts tags to protobuf messages.
 pub fn render(tags: &[Tag]) -> Vec<pb::Tag> {
     let render = |tag: &Tag| pb::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) };
     tags.iter().map(render).collect()
@@ -97,7 +97,8 @@ fn check(key: &str, value: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Letters, numbers and spaces of any script. Source: ECS API, `Tag`.
+/// Returns whether a tag may contain this character: letters, digits and spaces of any script, and `+-=._:/@`. Source:
+/// ECS API, `Tag`.
 fn is_allowed(char: char) -> bool {
     char.is_alphanumeric() || char.is_whitespace() || "+-=._:/@".contains(char)
 }

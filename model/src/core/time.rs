@@ -1,4 +1,4 @@
-//! Points in time. "Now" is always an argument.
+//! Timestamps. The model never reads a clock: the current time is always passed as an argument.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 /// Milliseconds since the Unix epoch, UTC.
 ///
-/// They are counted from the earliest there are, which is none itself: so an `Option` of one is no larger, and a task has
-/// many of those.
+/// The value is stored as a non-zero offset from `i64::MIN`, so that `Option<Timestamp>` takes no extra space. That
+/// matters because a task has many optional timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "i64", into = "i64")]
 pub struct Timestamp(NonZeroU64);
 
-/// Turns the order of signed numbers into that of unsigned ones, and back.
+/// The sign bit. Flipping it converts between signed and unsigned numbers, and preserves their order.
 const SIGN: u64 = 1 << 63;
 
 // === impl Timestamp ===
 
 impl Timestamp {
-    /// From milliseconds since the Unix epoch.
+    /// Creates a timestamp from milliseconds since the Unix epoch.
     pub const fn from_unix_ms(unix_ms: i64) -> Self {
         match NonZeroU64::new(unix_ms.cast_unsigned() ^ SIGN) {
             Some(shifted) => Self(shifted),
@@ -28,31 +28,31 @@ impl Timestamp {
         }
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     pub const fn unix_ms(self) -> i64 {
         (self.0.get() ^ SIGN).cast_signed()
     }
 
-    /// How long before this point `earlier` was; zero if it was not before.
+    /// Returns the time from `earlier` to this timestamp, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.unix_ms().saturating_sub(earlier.unix_ms())).unwrap_or(0))
     }
 
-    /// This point and `duration` more.
+    /// Adds a duration, saturating on overflow.
     pub fn plus(self, duration: Duration) -> Self {
         Self::from_unix_ms(
             self.unix_ms().saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)),
         )
     }
 
-    /// This point and `duration` less.
+    /// Subtracts a duration, saturating on overflow.
     pub fn minus(self, duration: Duration) -> Self {
         Self::from_unix_ms(
             self.unix_ms().saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)),
         )
     }
 
-    /// The message of the schema.
+    /// Converts the timestamp to its protobuf message.
     pub fn to_message(self) -> prost_types::Timestamp {
         prost_types::Timestamp {
             seconds: self.unix_ms().div_euclid(1000),
@@ -60,7 +60,7 @@ impl Timestamp {
         }
     }
 
-    /// From the message of the schema; what does not fit is cut to the millisecond and the representable range.
+    /// Converts a protobuf timestamp, truncated to milliseconds and clamped to the representable range.
     pub fn from_message(message: &prost_types::Timestamp) -> Self {
         Self::from_unix_ms(
             message.seconds.saturating_mul(1000).saturating_add(i64::from(message.nanos) / 1_000_000),

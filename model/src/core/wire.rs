@@ -1,7 +1,8 @@
-//! A message of the schema kept whole inside the state.
+//! A wrapper for storing a whole protobuf message in the state.
 //!
-//! Much of what a client says about a resource is only ever echoed. It stays the message it was, behind an `Arc`,
-//! instead of being taken apart into fields nobody reads. What planners do read is parsed once, beside it.
+//! Many fields of a request are only ever echoed back to clients. They stay in the original message, behind an `Arc`,
+//! instead of being copied into fields that nothing reads. The fields that planners need are parsed once and stored
+//! next to the message.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,21 +10,21 @@ use std::sync::Arc;
 use berth_proto::rpc::Portable;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A shared, immutable message; stored as its protobuf bytes, so members added later cost nothing.
+/// A shared, immutable protobuf message. It is stored as protobuf bytes, so adding fields to the message needs no
+/// migration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wire<M>(Arc<M>);
 
 // === impl Wire ===
 
 impl<M> Wire<M> {
-    /// Wraps a message.
     pub fn new(message: M) -> Self {
         Self(Arc::new(message))
     }
 }
 
 impl<M: Clone> Wire<M> {
-    /// An owned copy.
+    /// Returns an owned copy of the message.
     pub fn to_owned_message(&self) -> M {
         (*self.0).clone()
     }

@@ -1,4 +1,4 @@
-//! In which region a command is carried out.
+//! Selects the region in which a command is applied.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::state::Installation;
 use crate::state::shared::Shared;
 
-/// Applies a command where it says.
+/// Applies a command in the region that it names, or in the home region if it names none.
 pub(super) fn apply(state: &mut Installation, revision: Revision, envelope: &Envelope) -> Applied {
     let now = envelope.issued_at;
     let Command::InRegion(there) = &envelope.command else {
@@ -68,7 +68,8 @@ fn apply_there(state: &mut Installation, revision: Revision, now: Timestamp, the
     applied
 }
 
-/// An instance is in one region: its agent, its leases and its tasks are known by its id alone.
+/// Rejects the registration of an instance that belongs to another region, or whose addresses are taken. An instance id
+/// must be unique across regions, because its agent, leases and tasks are looked up by the id alone.
 fn check_instance(
     state: &Installation,
     there: Option<&InRegion>,
@@ -86,7 +87,8 @@ fn check_instance(
     }
 }
 
-/// Addresses are the deployment's: no instance of any region has another's.
+/// Rejects an address block that overlaps the block of another instance. All regions of an installation share one
+/// address space.
 fn check_block(state: &Installation, offer: &ContainerInstance) -> Result<(), Rejection> {
     let Some(place) = offer.network else { return Ok(()) };
     let taken = state.blocks_in_use().find(|(id, block)| *id != offer.id && block.overlaps(place.block));

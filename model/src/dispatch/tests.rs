@@ -1,5 +1,5 @@
-//! Any sequence of commands keeps the invariants, is the same when replayed, and survives a snapshot; what is refused
-//! changes nothing.
+//! Tests that any sequence of commands preserves the invariants, replays to the same state and survives a snapshot, and
+//! that a rejected command changes nothing.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn a_clock_that_is_put_back_does_not_make_the_state_younger() {
     }
 }
 
-/// The state as it would be had this revision not been.
+/// Returns the state advanced to `revision` without applying a command.
 fn at_revision(mut state: Installation, revision: u64) -> Installation {
     state.skip(revision);
     state

@@ -1,11 +1,13 @@
-//! The newest time in the state. Cluster time never goes back behind it, unless an operator resets it.
+//! Tracks the newest command timestamp in the state. Cluster time never goes back before it, unless an operator resets
+//! the time.
 
 use std::time::Duration;
 
 use crate::command::{Command, Envelope};
 use crate::state::Installation;
 
-/// How far the stamp of a command in flight can be from that of a reset: more than a proposal may take.
+/// The maximum distance between the timestamp of an in-flight command and that of a `ResetTime` command. It is longer
+/// than a proposal may take.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
 /// Records the time of a command that was applied.

@@ -1,4 +1,4 @@
-//! Security groups.
+//! Applies security group commands to the state.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::ec2::security_group::SecurityGroup;
 pub(crate) mod launch_template;
 pub(crate) mod vpc;
 
-/// Void unless its generation is the next.
+/// Stores a security group. The command is rejected as stale unless the group's generation is the stored one plus 1.
 pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
     let current = context.state.security_groups.get(&group.id).map_or(0, |known| known.generation);
     if group.generation != current + 1 {

@@ -1,25 +1,26 @@
-//! AMI ids: those of the drivers' images, and stand-ins for AWS's ECS-optimised images and their public parameters.
+//! AMI ids for the images of machine drivers, and stand-ins for AWS's ECS-optimised images and their public parameters.
 //!
-//! Ids are computed from names, so nothing is stored and they never change. Every stand-in means a driver's default image.
+//! Ids are computed from names, so nothing is stored and they never change. Every stand-in resolves to a driver's
+//! default image.
 
 use serde_json::{Map, Value};
 
 use crate::core::arn::fnv128;
 
-/// An `ImageId` that starts with this names a Systems Manager parameter.
+/// The prefix of an `ImageId` that names a Systems Manager parameter.
 pub const ALIAS: &str = "resolve:ssm:";
 /// The creation date of every image.
 pub const CREATED: &str = "2026-01-01T00:00:00.000Z";
-/// The same, in Unix milliseconds.
+/// [`CREATED`] in Unix milliseconds.
 pub const CREATED_MS: i64 = 1_767_225_600_000;
 
-/// The start of the id of a driver's image. AWS's current ids start with `ami-0`.
+/// The prefix of the AMI ids of drivers' images. AWS's current ids start with `ami-0`.
 const OWN: &str = "ami-be27be";
 const ECS: &str = "/aws/service/ecs/optimized-ami";
 const BOTTLEROCKET: &str = "/aws/service/bottlerocket";
 
-/// The parameter path of each variant, and its image name. Source: ECS developer guide, "Retrieving Amazon ECS-optimized
-/// Linux AMI metadata".
+/// The Systems Manager parameter path and the image name of each ECS-optimised AMI variant. Source: ECS developer
+/// guide, "Retrieving Amazon ECS-optimized Linux AMI metadata".
 const VARIANTS: [(&str, &str); 16] = [
     ("amazon-linux-2023", "al2023-ami-ecs-hvm-2023.0.20260101-kernel-6.1-x86_64"),
     ("amazon-linux-2023/arm64", "al2023-ami-ecs-hvm-2023.0.20260101-kernel-6.1-arm64"),
@@ -43,7 +44,7 @@ const VARIANTS: [(&str, &str); 16] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Optimized {
     path: &'static str,
-    /// In AWS's format, so that the usual name filters match.
+    /// The image name, in AWS's format so that the usual name filters match.
     pub name: &'static str,
 }
 
@@ -63,23 +64,26 @@ pub fn is_id(text: &str) -> bool {
     (1..=17).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// All stand-ins.
+/// Returns the stand-ins for all of AWS's ECS-optimised images.
 pub fn optimized() -> impl Iterator<Item = Optimized> {
     VARIANTS.into_iter().map(|(path, name)| Optimized { path, name })
 }
 
-/// The name of the public parameter that a name or an ARN refers to, whether or not it exists.
+/// Returns the name of AWS's public Systems Manager parameter that a name or an ARN refers to, whether or not the
+/// parameter exists.
 pub fn public_name(reference: &str) -> Option<&str> {
     let in_arn = reference.strip_prefix("arn:").and_then(|arn| arn.split_once(":parameter"));
     Some(in_arn.map_or(reference, |(_, name)| name)).filter(|name| name.starts_with("/aws/service/"))
 }
 
-/// The names and values of all public parameters of the recommended versions.
+/// Returns the names and values of the public Systems Manager parameters for the recommended release of every
+/// ECS-optimised image.
 pub fn parameters() -> impl Iterator<Item = (String, String)> {
     optimized().flat_map(Optimized::parameters)
 }
 
-/// The value of a public parameter. A pinned release has the values of the recommended one.
+/// Returns the value of a public AMI parameter. A parameter for a specific release has the same value as that for the
+/// recommended release.
 pub fn parameter(name: &str) -> Option<String> {
     let is_bottlerocket = name.starts_with(BOTTLEROCKET);
     let steps = name.split('/').map(|step| match step {
@@ -94,17 +98,17 @@ pub fn parameter(name: &str) -> Option<String> {
 // === impl Optimized ===
 
 impl Optimized {
-    /// Its AMI id.
+    /// Returns the image's AMI id.
     pub fn id(self) -> String {
         format!("ami-0ec5{:.13}", digits(self.path))
     }
 
-    /// `x86_64` or `arm64`.
+    /// Returns the image's CPU architecture: `x86_64` or `arm64`.
     pub fn architecture(self) -> &'static str {
         if self.path.ends_with("arm64") { "arm64" } else { "x86_64" }
     }
 
-    /// The account that publishes it on AWS, which some lookups name as the owner.
+    /// Returns the account that publishes the image on AWS, which some lookups name as the owner.
     pub fn owner(self) -> &'static str {
         if self.is_bottlerocket() { "092701018921" } else { "591542846629" }
     }
@@ -138,7 +142,8 @@ impl Optimized {
     }
 }
 
-/// FNV changes few of its leading digits when only the end of a name differs, so the hash is hashed again.
+/// Hashes a name to 32 hexadecimal digits. FNV changes few leading digits when only the end of a name differs, so the
+/// hash is hashed again.
 fn digits(name: &str) -> String {
     format!("{:032x}", fnv128(&fnv128(name.as_bytes()).to_le_bytes()))
 }

@@ -1,13 +1,11 @@
 //! The nominal sizes of EC2's instance types, computed from their names.
 
-/// What an instance type offers.
+/// The resources of an instance type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// vCPUs.
     pub vcpus: u32,
-    /// Memory.
     pub memory_mib: u32,
-    /// At least this many GPUs.
+    /// The minimum number of GPUs.
     pub gpus: u32,
     /// `x86_64` or `arm64`.
     pub architecture: &'static str,

@@ -1,4 +1,4 @@
-//! Launch templates: numbered, immutable versions of what a group's machines are launched with.
+//! Launch templates: numbered, immutable versions of the settings that an Auto Scaling group launches machines with.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,43 +12,43 @@ use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// Selects the version with the highest number.
+/// The version selector for the version with the highest number.
 pub const LATEST: &str = "$Latest";
-/// Selects the default version.
+/// The version selector for the template's default version.
 pub const DEFAULT: &str = "$Default";
 
 /// The launch templates of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    /// By id.
+    /// The templates, by id.
     pub(crate) templates: OrdMap<String, Arc<LaunchTemplate>>,
 }
 
-/// A launch template.
+/// An EC2 launch template with all its versions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LaunchTemplate {
     /// `lt-` and 17 hexadecimal digits.
     pub id: String,
-    /// Unique in its region.
+    /// The name, unique in the region.
     pub name: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// The ARN of its creator.
+    /// The ARN of the principal that created the template.
     pub created_by: String,
-    /// The request that created it.
+    /// The client token and hash of the request that created the template, if it had a token.
     pub receipt: Option<Receipt>,
-    /// Its own tags.
+    /// The tags of the template itself, not of the machines that it launches.
     pub tags: BTreeMap<String, String>,
-    /// Rises with every change.
+    /// Incremented on every change.
     pub generation: Generation,
-    /// The number of a version that exists.
+    /// The number of the default version, which always exists.
     pub default_version: u32,
-    /// The highest number that was ever assigned. Numbers are not reused.
+    /// The highest version number ever assigned. Numbers are not reused.
     pub last_number: u32,
-    /// By number. Never empty.
+    /// The versions, by number. Never empty.
     pub versions: OrdMap<u32, Arc<Version>>,
-    /// Set if it stands for a launch configuration, which EC2's API does not show. The user data is in its only version.
+    /// Set if the template represents an Auto Scaling launch configuration, which EC2's API does not list. The user
+    /// data is in the template's only version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<Wire<berth_proto::asg::v1::LaunchConfiguration>>,
 }
@@ -56,34 +56,34 @@ pub struct LaunchTemplate {
 /// A version of a launch template.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
-    /// Counts from 1.
+    /// The version number, starting at 1.
     pub number: u32,
-    /// `VersionDescription`.
+    /// The request's `VersionDescription`.
     pub description: Option<String>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// The ARN of its creator.
+    /// The ARN of the principal that created the version.
     pub created_by: String,
-    /// The request that created it.
+    /// The client token and hash of the request that created the version, if it had a token.
     pub receipt: Option<Receipt>,
-    /// As the caller gave it.
+    /// The template data, as the caller gave it.
     pub data: Wire<pb::LaunchTemplateData>,
-    /// `ImageId`, or the AMI id that its Systems Manager parameter had when the version was created.
+    /// The `ImageId`. If that names a Systems Manager parameter, the AMI id that the parameter held when the version
+    /// was created.
     pub image_id: Option<String>,
-    /// Read from the user data.
+    /// The ECS settings parsed from the user data.
     pub settings: Settings,
 }
 
-/// Recognises a request that is repeated with its client token.
+/// An idempotency record, used to recognise a request that is retried with the same client token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// `ClientToken`.
+    /// The request's `ClientToken`.
     pub token: String,
     /// A hash of the request.
     pub digest: String,
 }
 
-/// A change of these tables.
+/// A change to the launch templates of a region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a template, unless its name is taken.
@@ -92,25 +92,24 @@ pub enum Command {
     Edit {
         /// The template's id.
         id: String,
-        /// The generation that it was decided from.
+        /// The template generation that the edit was validated against.
         generation: Generation,
-        /// The change.
         edit: Edit,
     },
-    /// Deletes the template with this id, unless a group uses it.
+    /// Deletes the template with this id, unless an Auto Scaling group uses it.
     Delete(String),
 }
 
-/// A change of one template.
+/// A change to one launch template.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Edit {
     /// Adds a version.
     AddVersion(Box<Version>),
     /// Makes this version the default.
     SetDefault(u32),
-    /// Deletes these versions, unless a group names one of them.
+    /// Deletes these versions, unless an Auto Scaling group names one of them.
     DeleteVersions(Vec<u32>),
-    /// Replaces its tags.
+    /// Replaces the template's tags.
     SetTags(BTreeMap<String, String>),
 }
 
@@ -122,22 +121,20 @@ impl Tables {
         self.templates.is_empty()
     }
 
-    /// A template by its id.
     pub fn by_id(&self, id: &str) -> Option<&Arc<LaunchTemplate>> {
         self.templates.get(id)
     }
 
-    /// A template by its name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<LaunchTemplate>> {
         self.iter().find(|template| template.name == name)
     }
 
-    /// The templates that are not launch configurations, by id.
+    /// Returns the templates that are not launch configurations, ordered by id.
     pub fn visible(&self) -> impl Iterator<Item = &Arc<LaunchTemplate>> {
         self.iter().filter(|template| template.configuration.is_none())
     }
 
-    /// All templates, by id.
+    /// Returns all templates, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<LaunchTemplate>> {
         self.templates.values()
     }
@@ -146,7 +143,7 @@ impl Tables {
 // === impl Command ===
 
 impl Command {
-    /// Whether it creates a launch configuration.
+    /// Returns whether the command creates a launch configuration.
     pub(crate) fn is_configuration(&self) -> bool {
         matches!(self, Self::Create(template) if template.configuration.is_some())
     }
@@ -164,17 +161,17 @@ impl LaunchTemplate {
         })
     }
 
-    /// The number of that version.
+    /// Returns the number of the version that `selector` selects. See [`Self::version`].
     pub fn version_number(&self, selector: &str) -> Option<u32> {
         self.version(selector).map(|version| version.number)
     }
 
-    /// The highest number among its versions.
+    /// Returns the highest existing version number.
     pub fn latest_version(&self) -> u32 {
         self.versions.get_max().map_or(self.default_version, |(number, _)| *number)
     }
 
-    /// The template after a change.
+    /// Returns a copy of the template with `edit` applied and the generation incremented.
     pub(crate) fn edited(&self, edit: &Edit) -> Self {
         let mut next = Self { generation: self.generation + 1, ..self.clone() };
         match edit {
@@ -197,7 +194,7 @@ impl LaunchTemplate {
 // === impl Version ===
 
 impl Version {
-    /// The tags that it gives to machines.
+    /// Returns the tags that this version gives to the machines it launches.
     pub fn instance_tags(&self) -> BTreeMap<String, String> {
         let specifications = self.data.tag_specifications.iter();
         let tags = specifications.filter(|one| one.resource_type() == "instance").flat_map(|one| &one.tags);

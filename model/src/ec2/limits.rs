@@ -1,36 +1,42 @@
 //! The limits of EC2, and what happens when each is reached.
 
-/// Rules of a security group in either direction; more are refused. Source: VPC quotas.
+/// The maximum number of rules in each direction of a security group; more are rejected. Source: VPC quotas.
 pub const RULES_PER_GROUP: usize = 60;
 
-/// VPCs of a region; another is rejected.
+/// The maximum number of VPCs in a region; more are rejected.
 pub const VPCS: usize = 500;
-/// Subnets of a region, and likewise route tables, gateways, endpoints and network ACLs; another is rejected.
+/// The maximum number of subnets in a region, and likewise of route tables, gateways, endpoints and network ACLs; more
+/// are rejected.
 pub const VPC_RESOURCES: usize = 5_000;
-/// Elastic IP addresses of a region; another is rejected. They come from one /24.
+/// The maximum number of elastic IP addresses in a region; more are rejected. They come from one /24.
 pub const ADDRESSES: usize = 250;
-/// CIDR blocks of a VPC; another is rejected. Source: VPC quotas.
+/// The maximum number of CIDR blocks of a VPC; more are rejected. Source: VPC quotas.
 pub const CIDRS_PER_VPC: usize = 5;
-/// Routes of a route table; another is rejected.
+/// The maximum number of routes in a route table; more are rejected.
 pub const ROUTES_PER_TABLE: usize = 50;
-/// Entries of a network ACL; another is rejected. Source: VPC quotas, 20 in each direction.
+/// The maximum number of entries in a network ACL; more are rejected. Source: VPC quotas, 20 in each direction.
 pub const ENTRIES_PER_ACL: usize = 40;
-/// Route tables, subnets and security groups of an endpoint together; more are rejected.
+/// The maximum total of route tables, subnets and security groups of a VPC endpoint; more are rejected.
 pub const IDS_PER_ENDPOINT: usize = 200;
-/// The policy of an endpoint; a larger one is rejected.
+/// The maximum size of a VPC endpoint's policy; a larger one is rejected.
 pub const ENDPOINT_POLICY_BYTES: usize = 2_048;
-/// Resources in one CreateTags or DeleteTags request, or endpoints in DeleteVpcEndpoints. Source: EC2 API.
+/// The maximum number of resources in one CreateTags or DeleteTags request, or of endpoints in DeleteVpcEndpoints.
+/// Source: EC2 API.
 pub const IDS_PER_REQUEST: usize = 1_000;
 
-/// Launch templates of a region; another is rejected. Source: EC2 user guide, "Restrictions for launch templates".
+/// The maximum number of launch templates in a region; more are rejected. Source: EC2 user guide, "Restrictions for
+/// launch templates".
 pub const LAUNCH_TEMPLATES: usize = 5_000;
-/// Versions of one launch template; another is rejected. Source: the same.
+/// The maximum number of versions of one launch template; more are rejected. Source: EC2 user guide, "Restrictions for
+/// launch templates".
 pub const TEMPLATE_VERSIONS: usize = 10_000;
-/// The encoded `LaunchTemplateData` of one version; a larger one is rejected.
+/// The maximum encoded size of one version's `LaunchTemplateData`; larger data is rejected.
 pub const TEMPLATE_DATA_BYTES: usize = 64 << 10;
-/// All versions of a region together, because every controller holds them in memory; another is rejected.
+/// The maximum total size of all launch template versions in a region, because every controller holds them in memory. A
+/// version that would exceed it is rejected.
 pub const ALL_TEMPLATES_BYTES: usize = 32 << 20;
-/// User data before it is encoded as base64; more is rejected. Source: EC2 API, `UserData`.
+/// The maximum size of user data before base64 encoding; more is rejected. Source: EC2 API, `UserData`.
 pub const USER_DATA_BYTES: usize = 16 << 10;
-/// What decompression and shell variables may add while user data is read; beyond it, it is rejected.
+/// The maximum number of bytes that decompression and shell variable expansion may add while user data is parsed. User
+/// data that needs more is rejected.
 pub const EXPANDED_USER_DATA_BYTES: usize = 256 << 10;

@@ -1,11 +1,12 @@
-//! Addresses of tasks: a range for the whole deployment, a block of it for each instance, an address of that for each
-//! task, and groups that say who may talk to whom.
+//! Task addressing: the installation has one address range, each container instance gets a block of that range, and
+//! each task gets an address from its instance's block. Security groups control the traffic between tasks.
 //!
-//! A block is chosen by whoever registers an instance and recorded with it. It is in use as long as its instance is
-//! registered or a task of it may still be there, over all regions: addresses are the deployment's, not a region's.
+//! A block is chosen when an instance registers, and is stored with the instance. It is in use while the instance is
+//! registered or one of its tasks may still exist. Blocks are unique across all regions, because the range belongs to
+//! the installation.
 
 use core::fmt;
-// The type of an address, which is in `core` because it does no IO.
+// `core::net` has the address type without any I/O.
 use core::net::Ipv4Addr;
 use core::str::FromStr;
 use std::collections::BTreeSet;
@@ -21,64 +22,66 @@ mod public_key;
 pub use interface::{HOST_NETWORKS, Interface, Source, VPC_CAPABILITY, is_private, list_networks};
 pub use public_key::{ParsePublicKeyError, PublicKey};
 
-/// The attribute of an instance that can give its tasks addresses of their own. Source: ECS agent, `task-eni`.
+/// The attribute of an instance that can give each task its own IP address. Source: ECS agent, `task-eni`.
 pub const TASK_ENI: &str = "ecs.capability.task-eni";
 
-/// Addresses of a block that no task gets: the first stands for the instance itself, the last would be a broadcast.
+/// The number of addresses in a block that no task gets: the first is the instance's, and the last would be the
+/// broadcast address.
 const RESERVED: u32 = 2;
 
-/// Neighbouring addresses, written `10.1.2.0/24`. The first is a multiple of how many there are.
+/// An IPv4 CIDR block, such as `10.1.2.0/24`. The first address is aligned to the block's size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Block {
     pub(super) first: Ipv4Addr,
     pub(super) prefix: u8,
 }
 
-/// The text is no block of addresses.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid CIDR block: expected ADDRESS/PREFIX with the block's first address")]
 pub struct ParseBlockError {
     text: String,
 }
 
-/// Where an instance is in the network of tasks.
+/// An instance's settings in the task network: its host address, address block and tunnel key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// Where other hosts reach its host.
+    /// The address at which other hosts reach this instance's host.
     pub address: Ipv4Addr,
-    /// The addresses of its tasks.
+    /// The block that the instance's tasks get their addresses from.
     pub block: Block,
-    /// How its host is known in tunnels, if it can have any.
+    /// The host's WireGuard public key. `None` if the host cannot use encrypted tunnels.
     #[serde(default)]
     pub public_key: Option<PublicKey>,
 }
 
-/// What a task with an address of its own was asked to be in.
+/// The subnets and security groups requested for an `awsvpc` task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// As they were given.
+    /// The subnet ids, as given in the request.
     pub subnets: Vec<String>,
     /// Ids or names of security groups.
     pub security_groups: Vec<String>,
 }
 
-/// From which addresses blocks are taken, and how large they are.
+/// The task network's configuration: the range that instances' blocks are allocated from, the block size and the
+/// transport between hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addressing {
-    /// All of them.
+    /// The address range of the whole task network.
     pub range: Block,
-    /// The prefix of a block.
+    /// The prefix length of each instance's block.
     pub block_prefix: u8,
-    /// Whether hosts of the same network use the overlay as well.
+    /// Whether traffic uses the overlay even between hosts on the same network.
     pub overlay_only: bool,
-    /// Whether everything between hosts is encrypted. A host without a key says nothing to others then.
+    /// Whether all traffic between hosts is encrypted. If so, a host without a public key sends nothing to other hosts.
     pub encrypted: bool,
 }
 
 // === impl Membership ===
 
 impl Membership {
-    /// What a network configuration asks for; `None` without one.
+    /// Returns the subnets and security groups of a network configuration, or `None` if it has no
+    /// `awsvpcConfiguration`.
     pub fn of(configuration: Option<&pb::NetworkConfiguration>) -> Option<Self> {
         let given = configuration?.awsvpc_configuration.as_ref()?;
         Some(Self { subnets: given.subnets.clone(), security_groups: given.security_groups.clone() })
@@ -88,55 +91,55 @@ impl Membership {
 // === impl Block ===
 
 impl Block {
-    /// The block of this prefix that an address is in.
+    /// Returns the block with this prefix length that contains `address`.
     pub const fn around(address: Ipv4Addr, prefix: u8) -> Self {
         let prefix = if prefix > 32 { 32 } else { prefix };
         let first = address.to_bits() & mask(prefix);
         Self { first: Ipv4Addr::from_bits(first), prefix }
     }
 
-    /// The first address.
+    /// Returns the block's first address.
     pub const fn first(self) -> Ipv4Addr {
         self.first
     }
 
-    /// How many leading bits all of its addresses share.
+    /// Returns the prefix length: the number of leading bits that all addresses in the block share.
     pub const fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// How many addresses it has.
+    /// Returns the number of addresses in the block.
     pub const fn len(self) -> u64 {
         1 << (32 - self.prefix)
     }
 
-    /// Never: a block has at least one address.
+    /// Always returns `false`, because a block has at least one address.
     pub const fn is_empty(self) -> bool {
         false
     }
 
-    /// Whether an address is in it.
+    /// Returns whether the block contains `address`.
     pub const fn contains(self, address: Ipv4Addr) -> bool {
         address.to_bits() & mask(self.prefix) == self.first.to_bits()
     }
 
-    /// Whether all of another block is in it.
+    /// Returns whether this block contains all of `other`.
     pub const fn holds(self, other: Self) -> bool {
         other.prefix >= self.prefix && self.contains(other.first)
     }
 
-    /// Whether an address is in both.
+    /// Returns whether the two blocks have an address in common.
     pub const fn overlaps(self, other: Self) -> bool {
         self.holds(other) || other.holds(self)
     }
 
-    /// All of its addresses, in order.
+    /// Returns all addresses of the block, in order.
     pub fn addresses(self) -> impl Iterator<Item = Ipv4Addr> {
         let first = u64::from(self.first.to_bits());
         (first..first + self.len()).filter_map(|bits| u32::try_from(bits).ok()).map(Ipv4Addr::from_bits)
     }
 
-    /// Addresses that tasks get, in order.
+    /// Returns the addresses that tasks can get, in order: all but the block's first and last.
     pub fn task_addresses(self) -> impl Iterator<Item = Ipv4Addr> {
         let first = self.first.to_bits();
         let end = u32::try_from(self.len()).unwrap_or(u32::MAX).saturating_sub(RESERVED - 1);
@@ -170,7 +173,8 @@ impl FromStr for Block {
 // === impl Addressing ===
 
 impl Addressing {
-    /// Carrier-grade NAT's addresses, which few networks use inside, and 254 tasks an instance.
+    /// The default configuration: the carrier-grade NAT range, which few networks use internally, with 254 task
+    /// addresses per instance.
     pub const DEFAULT: Self = Self {
         range: Block { first: Ipv4Addr::new(100, 64, 0, 0), prefix: 10 },
         block_prefix: 24,
@@ -178,17 +182,19 @@ impl Addressing {
         encrypted: false,
     };
 
-    /// Whether tasks of an instance that is there reach those of others.
+    /// Returns whether tasks on the instance with these network settings can reach tasks on other instances. With
+    /// encryption, that needs a public key.
     pub const fn connects(&self, place: &Place) -> bool {
         !self.encrypted || place.public_key.is_some()
     }
 
-    /// How many blocks there are.
+    /// Returns the number of blocks in the range.
     pub const fn blocks(&self) -> u32 {
         1 << (self.block_prefix - self.range.prefix)
     }
 
-    /// The first block, from where this instance begins to look, that overlaps none of these.
+    /// Returns the first block that overlaps none of `taken`. The search starts at an offset derived from the instance
+    /// id, and wraps around.
     pub(super) fn first_beside(&self, instance: InstanceId, taken: &[Block]) -> Option<Block> {
         let same: BTreeSet<Block> = taken.iter().copied().collect();
         let odd: Vec<Block> =
@@ -203,7 +209,7 @@ impl Addressing {
         })
     }
 
-    /// Why these cannot be used; `None` when they can.
+    /// Returns an error message if the range and block prefix are invalid, or `None` if they are valid.
     pub fn mistake(&self) -> Option<String> {
         let (range, block) = (self.range, self.block_prefix);
         (block < range.prefix || block > 30 || range.prefix == 0).then(|| {
@@ -215,19 +221,19 @@ impl Addressing {
     }
 }
 
-/// The hardware address of whoever has this address. It follows from it, so that nobody has to be asked.
+/// Returns the MAC address for an IP address. It is derived from the IP address, so no lookup is needed.
 pub const fn hardware_address(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
-    // Locally administered.
+    // The first byte marks the MAC address as locally administered.
     [0x0a, 0x58, a, b, c, d]
 }
 
-/// A hardware address as it is written.
+/// Formats a MAC address as colon-separated hexadecimal bytes.
 pub fn hardware_text(address: [u8; 6]) -> String {
     address.map(|byte| format!("{byte:02x}")).join(":")
 }
 
-/// The id of the attachment through which a task has its address.
+/// Returns the id of a task's network interface attachment: the task id in UUID format.
 pub fn attachment_id(task: TaskId) -> String {
     let digits = task.to_string();
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
@@ -238,7 +244,7 @@ pub fn interface_id(task: TaskId) -> String {
     format!("eni-{}", &task.to_string()[..17])
 }
 
-/// The name under which a task's address is known, as EC2 makes it.
+/// Returns the EC2-style host name for a task's address, such as `ip-100-64-1-2`.
 pub fn host_name(address: Ipv4Addr) -> String {
     format!("ip-{}", address.octets().map(|part| part.to_string()).join("-"))
 }

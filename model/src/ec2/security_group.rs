@@ -1,10 +1,10 @@
-//! Security groups: who may talk to the tasks that are in one, and to whom they may.
+//! Security groups: the rules that allow inbound and outbound traffic for the tasks in a group.
 //!
-//! A group that nobody made restricts nothing: tasks may name groups before there are any. Once it is made, what none of
-//! the rules of a task's groups lets through is dropped.
+//! Tasks may name a group before it is created, and a group that does not exist restricts nothing. Once it exists,
+//! traffic is dropped unless a rule in one of the task's groups allows it.
 
 use core::fmt;
-// The type of an address, which is in `core` because it does no IO.
+// `core::net` has the address type without any I/O.
 use core::net::Ipv6Addr;
 use core::str::FromStr;
 use std::collections::BTreeMap;
@@ -18,96 +18,89 @@ use crate::core::id::Generation;
 /// The name of the group that every VPC has.
 pub const DEFAULT_GROUP: &str = "default";
 
-/// A named set of rules.
+/// A security group: a named set of rules that allow traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecurityGroup {
     /// `sg-` and hexadecimal digits.
     pub id: String,
-    /// Unique in its VPC.
+    /// The name, unique in the VPC.
     pub name: String,
-    /// For people.
     pub description: String,
-    /// Who may talk to its tasks.
+    /// The rules that allow inbound traffic to the group's tasks.
     pub ingress: Vec<Rule>,
-    /// To whom its tasks may talk.
+    /// The rules that allow outbound traffic from the group's tasks.
     pub egress: Vec<Rule>,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
-    /// What people mark it with.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// Its VPC, unless that is the default VPC.
+    /// The group's VPC. `None` for the default VPC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vpc_id: Option<String>,
 }
 
-/// What is let through.
+/// A security group rule, which describes traffic to allow.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rule {
-    /// Of which protocol.
     pub protocol: Protocol,
-    /// To which ports; `None` is every port.
+    /// The inclusive range of destination ports. `None` means all ports.
     pub ports: Option<(u16, u16)>,
-    /// Who is at the other end.
+    /// The source of inbound traffic, or the destination of outbound traffic.
     pub peer: Peer,
-    /// For people.
     pub description: String,
-    /// Which ICMP messages; `None` is all of them.
+    /// The ICMP type and code to allow. `None` means all ICMP messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub icmp: Option<Icmp>,
-    /// Its id, if that does not follow from its content: see [`SecurityGroup::rule_id`].
+    /// The rule's id, stored only if it cannot be derived from the rule's content. See [`SecurityGroup::rule_id`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// By key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }
 
-/// ICMP messages of one type.
+/// The ICMP type and code that a rule allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Icmp {
-    /// The type.
+    /// The ICMP type.
     pub kind: u8,
-    /// `None` is every code.
+    /// The ICMP code. `None` means all codes.
     pub code: Option<u8>,
 }
 
-/// In which direction a rule allows traffic.
+/// The direction of the traffic that a rule allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// To the tasks of the group.
+    /// Inbound traffic to the group's tasks.
     Ingress,
-    /// From them.
+    /// Outbound traffic from the group's tasks.
     Egress,
 }
 
-/// Which packets a rule is about.
+/// The IP protocol that a rule applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Protocol {
-    /// All of them.
+    /// All protocols.
     Any,
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
-    /// ICMP.
     Icmp,
 }
 
-/// Who is at the other end.
+/// The remote side of a rule: the source of inbound traffic, or the destination of outbound traffic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Peer {
-    /// Whoever has one of these addresses.
+    /// An IPv4 CIDR block.
     Addresses(Block),
-    /// The tasks of a group, by its id.
+    /// The tasks in the security group with this id.
     Group(String),
-    /// Whoever has one of these addresses of IPv6. It is kept and told: tasks have none, and talk to none.
+    /// An IPv6 CIDR block. It is stored and returned, but has no effect because tasks have no IPv6 addresses or
+    /// connectivity.
     Ipv6(Ipv6Block),
     /// The prefix list of a gateway endpoint, by its id. It has no addresses.
     PrefixList(String),
 }
 
-/// Neighbouring addresses of IPv6, written `2001:db8::/32`.
+/// An IPv6 CIDR block, such as `2001:db8::/32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ipv6Block {
     first: Ipv6Addr,
@@ -117,7 +110,7 @@ pub struct Ipv6Block {
 // === impl SecurityGroup ===
 
 impl SecurityGroup {
-    /// The default group of the default VPC before it is first changed. It restricts nothing.
+    /// Returns the default VPC's default security group as it is before its first change. It allows all traffic.
     pub fn unchanged_default() -> Self {
         Self {
             id: super::subnet::id("sg", DEFAULT_GROUP),
@@ -129,7 +122,7 @@ impl SecurityGroup {
         }
     }
 
-    /// Whether it needs the feature level of VPCs.
+    /// Returns whether the group uses a feature that requires the VPC feature level.
     pub fn needs_vpcs(&self) -> bool {
         let is_new = |rule: &Rule| {
             rule.icmp.is_some()
@@ -142,7 +135,7 @@ impl SecurityGroup {
             || self.ingress.iter().chain(&self.egress).any(is_new)
     }
 
-    /// Every rule with its direction.
+    /// Returns every rule with its direction.
     pub fn rules(&self) -> impl Iterator<Item = (Direction, &Rule)> {
         let ingress = self.ingress.iter().map(|rule| (Direction::Ingress, rule));
         ingress.chain(self.egress.iter().map(|rule| (Direction::Egress, rule)))
@@ -156,11 +149,11 @@ impl SecurityGroup {
         }
     }
 
-    /// The id of a rule. Until the rule is modified, it is a hash of what the rule allows.
+    /// Returns the id of a rule. Until the rule is modified, the id is a hash of the traffic that the rule allows.
     pub fn rule_id(&self, direction: Direction, rule: &Rule) -> String {
         rule.id.clone().unwrap_or_else(|| {
             let agent::SecurityGroupRule { protocol, from_port, to_port, cidr, group_id, .. } = render(rule);
-            // Clients have stored these ids, so the text must never change.
+            // Rule ids are hashes of this text and clients have stored them, so the format must never change.
             let mut text = format!(
                 "{} {direction:?} SecurityGroupRule {{ protocol: {protocol:?}, from_port: {from_port}, to_port: {to_port}, \
                  cidr: {cidr:?}, group_id: {group_id:?}, description: \"\" }}",
@@ -180,13 +173,14 @@ impl SecurityGroup {
         )
     }
 
-    /// Whether it has something that the first releases did not know.
+    /// Returns whether the group has tags or IPv6 rules, which the first releases did not support and which require
+    /// feature level 2.
     pub fn is_new(&self) -> bool {
         let mut rules = self.ingress.iter().chain(&self.egress);
         !self.tags.is_empty() || rules.any(|rule| matches!(rule.peer, Peer::Ipv6(_)))
     }
 
-    /// The groups that its rules name.
+    /// Returns the ids of the security groups that this group's rules refer to.
     pub fn named_groups(&self) -> impl Iterator<Item = &str> {
         self.ingress.iter().chain(&self.egress).filter_map(|rule| match &rule.peer {
             Peer::Group(id) => Some(id.as_str()),
@@ -198,13 +192,13 @@ impl SecurityGroup {
 // === impl Rule ===
 
 impl Rule {
-    /// Lets everything through.
+    /// Returns a rule that allows all IPv4 traffic.
     pub fn everything() -> Self {
         let peer = Peer::Addresses(Block::around(core::net::Ipv4Addr::UNSPECIFIED, 0));
         Self::new(Protocol::Any, None, peer)
     }
 
-    /// A rule without a description and tags.
+    /// Creates a rule without a description or tags.
     pub fn new(protocol: Protocol, ports: Option<(u16, u16)>, peer: Peer) -> Self {
         Self {
             protocol,
@@ -217,12 +211,12 @@ impl Rule {
         }
     }
 
-    /// Whether no task can be at its other end, so that agents need not know it.
+    /// Returns whether the rule's peer can never match a task, so that the rule need not be sent to agents.
     pub fn is_inert(&self) -> bool {
         matches!(self.peer, Peer::Ipv6(_) | Peer::PrefixList(_))
     }
 
-    /// Whether it lets the same through.
+    /// Returns whether both rules allow the same traffic, ignoring descriptions, ids and tags.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.protocol, self.ports, self.icmp, &self.peer)
             == (other.protocol, other.ports, other.icmp, &other.peer)
@@ -232,7 +226,7 @@ impl Rule {
 // === impl Protocol ===
 
 impl Protocol {
-    /// As EC2 spells it.
+    /// Returns the protocol's name in the EC2 API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Any => "-1",
@@ -242,7 +236,7 @@ impl Protocol {
         }
     }
 
-    /// The protocol that is spelled so.
+    /// Parses a protocol name as returned by [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Any, Self::Tcp, Self::Udp, Self::Icmp].into_iter().find(|one| one.as_str() == text)
     }
@@ -285,7 +279,7 @@ impl fmt::Display for Rule {
     }
 }
 
-/// A rule as a message.
+/// Converts a rule to its protobuf message.
 pub fn render(rule: &Rule) -> agent::SecurityGroupRule {
     let (from, to) = rule.ports.unwrap_or_default();
     let (cidr, group_id) = match &rule.peer {

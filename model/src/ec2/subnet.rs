@@ -1,45 +1,47 @@
-//! The ids of subnets, which tell without a lookup where a subnet comes from.
+//! Subnet ids, whose format shows the kind of subnet without a lookup.
 //!
-//! The id of a zone's default subnet contains the zone's name. Created subnets have a prefix of their own. A spare subnet is
-//! the default subnet of a letter that names no zone yet, and counts as created. Any other id is from elsewhere.
+//! The id of a zone's default subnet encodes the zone's name. Subnets that users create have a separate prefix. A spare
+//! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and counts as created.
+//! Any other id is foreign: Berth did not issue it.
 
 use std::fmt::Write as _;
 
-/// The ids made here begin with it, and hardly any of AWS's does; what follows are the bytes of a name.
+/// The marker after the type prefix in ids from [`id`], which hardly any AWS id has. The bytes of a name follow it in
+/// hexadecimal.
 const MARK: &str = "be27be";
 
-/// Created subnets begin with it, and have 17 digits like AWS's.
+/// The id prefix of subnets that users create. The whole id has 17 digits, as on AWS.
 const CREATED: &str = "subnet-0be27be";
 const SPARE: &str = "subnet-0be27be00000000";
 
-/// The id of a created subnet, from a random number.
+/// Builds the id of a user-created subnet from a random number.
 pub fn created_id(number: u64) -> String {
-    // The highest bit separates it from spare subnets.
+    // Setting the highest bit keeps the id distinct from those of spare subnets.
     format!("{CREATED}{:010x}", number >> 24 | 1 << 39)
 }
 
-/// Whether the id is that of a created or a spare subnet, which need not exist.
+/// Returns whether the id has the format of a user-created or spare subnet. The subnet need not exist.
 pub fn is_created(id: &str) -> bool {
     id.starts_with(CREATED)
 }
 
-/// The id of a letter's spare subnet.
+/// Returns the id of the spare subnet for a zone letter: the default subnet of a letter that has no zone yet.
 pub fn spare_id(letter: char) -> String {
     format!("{SPARE}{:02x}", u32::from(letter))
 }
 
-/// The letter of a spare subnet.
+/// Returns the zone letter encoded in a spare subnet's id, or `None` for any other id.
 pub fn spare_letter(id: &str) -> Option<char> {
     let letter = char::from(u8::from_str_radix(id.strip_prefix(SPARE)?, 16).ok()?);
     (letter.is_ascii_lowercase() && spare_id(letter) == id).then_some(letter)
 }
 
-/// Whether the id is that of one of the default VPC's own resources.
+/// Returns whether the id has the format of the default VPC's built-in resources.
 pub fn is_default(id: &str) -> bool {
     id.split_once('-').is_some_and(|(_, digits)| digits.starts_with(MARK) && digits.len() % 2 == 0)
 }
 
-/// The id of a kind of thing that has this name.
+/// Builds a deterministic resource id from a type prefix, such as `subnet` or `sg`, and a name.
 pub fn id(kind: &str, name: &str) -> String {
     name.bytes().fold(format!("{kind}-{MARK}"), |mut id, byte| {
         let _ = write!(id, "{byte:02x}");
@@ -47,7 +49,7 @@ pub fn id(kind: &str, name: &str) -> String {
     })
 }
 
-/// The zone that a subnet is.
+/// Returns the zone name encoded in a default subnet's id, or `None` for any other id.
 pub(crate) fn zone(id: &str) -> Option<String> {
     let digits = id.strip_prefix("subnet-")?.strip_prefix(MARK)?;
     let bytes = digits.as_bytes().chunks(2).map(|pair| {
@@ -55,7 +57,7 @@ pub(crate) fn zone(id: &str) -> Option<String> {
         u8::from_str_radix(pair, 16).ok()
     });
     let zone = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
-    // What would end the quotes that it is put in is no zone.
+    // The name is put in single quotes in a placement expression, so it must not contain one.
     (!zone.is_empty() && !zone.contains('\'')).then_some(zone)
 }
 

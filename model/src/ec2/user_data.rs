@@ -21,11 +21,13 @@ use shell::{Shell, UNKNOWN};
 
 const CLUSTER: &str = "ECS_CLUSTER";
 const ATTRIBUTES: &str = "ECS_INSTANCE_ATTRIBUTES";
-/// How deep archives, parts and scripts within scripts are read.
+/// The maximum nesting depth of archives, MIME parts and scripts within scripts.
 const DEPTH: u8 = 5;
-/// The rank of a shell variable. Text that a script writes has the script's depth as its rank, and the lowest rank wins.
+/// The rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. Text that a
+/// script writes has the script's nesting depth as its rank.
 const VARIABLE: u8 = DEPTH + 1;
-/// The rank of a setting that occurs in a form that is not understood, such as a `sed` expression.
+/// The rank of a setting that occurs in a form that the parser does not understand, such as a `sed` expression. Every
+/// other occurrence takes precedence.
 const MENTION: u8 = DEPTH + 2;
 
 /// The ECS settings in user data.
@@ -37,25 +39,23 @@ pub struct Settings {
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Why the settings cannot be read.
+/// An error in reading the ECS settings from user data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It depends on a command, on the environment, or on syntax that is not understood.
+    /// The value depends on a command, on the environment, or on unsupported syntax.
     #[error(
         "The value of {0} cannot be determined without running the user data. Write it literally, as in: \
          echo '{0}=VALUE' >> /etc/ecs/ecs.config"
     )]
     Unknown(&'static str),
-    /// Conditions are not evaluated, so none of the values is chosen.
+    /// A setting has several different values. Shell conditions are not evaluated, so none of them can be chosen.
     #[error("The user data sets {0} to different values. Set it once.")]
     Conflict(&'static str),
-    /// The attributes are malformed.
     #[error("ECS_INSTANCE_ATTRIBUTES in the user data must be a JSON object of strings. Check its quoting.")]
     Attributes,
-    /// A part has a known format, and is malformed.
+    /// A part of the user data is in a recognised format, but is malformed.
     #[error("The user data is not valid {0}.")]
     Format(&'static str),
-    /// A limit was reached.
     #[error(
         "The user data is nested more than {DEPTH} deep, or expands to more than {EXPANDED_USER_DATA_BYTES} bytes."
     )]
@@ -67,7 +67,8 @@ pub fn decode(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text.split_ascii_whitespace().collect::<String>()).ok()
 }
 
-/// Reads a shell script, a cloud-config document, Bottlerocket's TOML, or a gzip or MIME archive of these.
+/// Extracts the ECS settings from a shell script, a cloud-config document, Bottlerocket's TOML, or a gzip or MIME
+/// archive of these.
 pub fn settings(user_data: &[u8]) -> Result<Settings, Error> {
     let mut reader = Reader { found: Vec::new(), budget: EXPANDED_USER_DATA_BYTES };
     reader.document(user_data, 0)?;
@@ -79,7 +80,7 @@ pub fn settings(user_data: &[u8]) -> Result<Settings, Error> {
 }
 
 struct Reader {
-    /// The name, rank and value of each occurrence.
+    /// The name, precedence rank and value of each occurrence of a setting.
     found: Vec<(&'static str, u8, String)>,
     /// Bytes that may still be decompressed or expanded.
     budget: usize,
@@ -174,7 +175,8 @@ impl Reader {
         if !text.contains("ECS_") && !text.contains("encoding") {
             return Ok(());
         }
-        // Every alias may copy the document, and an alias of aliases copies those.
+        // Charge the worst-case YAML expansion to the budget: each alias may copy the whole document, and nested
+        // aliases multiply.
         let anchors = u32::try_from(marks(text, '&')).unwrap_or(u32::MAX);
         let copies = (marks(text, '*') + 1).saturating_pow(anchors.min(64));
         self.spend((copies - 1).saturating_mul(text.len()))?;
@@ -203,14 +205,15 @@ impl Reader {
         output.texts.iter().try_for_each(|text| self.text(text, depth))
     }
 
-    /// Reads what may end up in `ecs.config`. Other text that names a setting may be a script, such as the argument of `sh -c`.
+    /// Searches text that may be written to `ecs.config` for settings. Text that mentions a setting in another form is
+    /// also parsed as a script, because it may be one, such as the argument of `sh -c`.
     fn text(&mut self, text: &str, depth: u8) -> Result<(), Error> {
         let is_script = text.starts_with("#!");
         let mut is_mentioned = false;
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
             for name in [CLUSTER, ATTRIBUTES] {
                 let Some((before, value)) = line.split_once(&format!("{name}=")) else { continue };
-                // Another variable whose name ends like this one.
+                // Skip a different variable whose name only ends with the setting's name.
                 if before.ends_with(|char: char| char.is_ascii_uppercase() || char == '_') {
                     continue;
                 }
@@ -226,7 +229,7 @@ impl Reader {
     }
 }
 
-/// How many YAML anchors (`&name`) or aliases (`*name`) a text has at most.
+/// Returns an upper bound on the number of YAML anchors (`&name`) or aliases (`*name`) in a text.
 fn marks(text: &str, mark: char) -> usize {
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
     let is_mark = |three: &&[u8]| {
@@ -236,18 +239,18 @@ fn marks(text: &str, mark: char) -> usize {
     text.as_bytes().windows(3).filter(is_mark).count()
 }
 
-/// An entry of `runcmd`: a line of a script, or a list of arguments.
+/// Converts a cloud-config `runcmd` entry, which is a script line or a list of arguments, to a shell command line.
 fn command_line(command: &Yaml) -> String {
     let quoted = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
     if let Some(words) = command.as_sequence() {
         return words.iter().filter_map(Yaml::as_str).map(quoted).collect::<Vec<_>>().join(" ");
     }
-    // An unquoted line with a colon is a mapping, which cloud-init rejects. Its text is searched all the same.
+    // An unquoted line with a colon parses as a YAML mapping, which cloud-init rejects. Search its text anyway.
     let key = command.as_mapping().and_then(|mapping| mapping.keys().next());
     key.unwrap_or(command).as_str().unwrap_or_default().to_owned()
 }
 
-/// A value of an environment file, without the quotes around it.
+/// Strips the surrounding quotes from a value in an environment file.
 fn unquoted(value: &str) -> &str {
     let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or_else(|| inside('\'')).unwrap_or(value).trim()

@@ -1,4 +1,5 @@
-//! Security groups: what may be asked of them. ECS has no calls for them; the texts are EC2's where it has one.
+//! Validates EC2 requests. This file handles the security group requests of Berth's admin API, because ECS has none.
+//! Error messages match EC2's where EC2 has one.
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1 as agent;
@@ -16,12 +17,12 @@ pub mod permission;
 pub mod tag;
 pub mod vpc;
 
-/// Characters of a name and of a description. Source: EC2 API, `CreateSecurityGroup`.
+/// The maximum number of characters in a name or a description. Source: EC2 API, `CreateSecurityGroup`.
 const TEXT_LENGTH: usize = 255;
-/// Hexadecimal digits of an id.
+/// The number of hexadecimal digits in a security group id.
 const ID_DIGITS: usize = 17;
 
-/// CreateSecurityGroup.
+/// Validates the admin API's `CreateSecurityGroup`, and returns the new group's id.
 pub fn create(
     request: &pb::CreateSecurityGroupRequest,
     view: &State,
@@ -31,7 +32,7 @@ pub fn create(
     Ok((group.id.clone(), permission::store(group, view)))
 }
 
-/// A group of a VPC, `None` being the default VPC. It has no record yet.
+/// Builds a new security group that is not stored yet. A `vpc_id` of `None` means the default VPC.
 fn new_group(
     request: &pb::CreateSecurityGroupRequest,
     vpc_id: Option<String>,
@@ -61,7 +62,7 @@ fn new_group(
     })
 }
 
-/// ChangeSecurityGroup.
+/// Validates the admin API's `ChangeSecurityGroup`, and returns the group's id.
 pub fn change(request: &pb::ChangeSecurityGroupRequest, view: &State) -> Accepted<String> {
     let mut group = known(&request.group, view)?.clone();
     revoke(&mut group.ingress, &request.revoke_ingress, view)?;
@@ -74,7 +75,7 @@ pub fn change(request: &pb::ChangeSecurityGroupRequest, view: &State) -> Accepte
     Ok((group.id.clone(), permission::store(group, view)))
 }
 
-/// DeleteSecurityGroup.
+/// Validates the admin API's `DeleteSecurityGroup`.
 pub fn delete(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<()> {
     let group = known(&request.group, view)?;
     permission::check_deletable(group)?;
@@ -83,7 +84,7 @@ pub fn delete(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepte
     Ok(((), Command::DeleteSecurityGroup(group.id.clone())))
 }
 
-/// DescribeSecurityGroups.
+/// Returns the groups for the admin API's `DescribeSecurityGroups`: the named ones, or all if none are named.
 pub fn describe<'a>(
     request: &pb::DescribeSecurityGroupsRequest,
     view: &'a State,
@@ -142,7 +143,8 @@ fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> 
         let text = format!("A security group can have at most {RULES_PER_GROUP} rules in each direction.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    // A rule that was modified keeps the id of its former content.
+    // A modified rule keeps the id derived from its original content, so the new rule's derived id may already be
+    // taken.
     let id = group.rule_id(direction, &rule);
     if group.find_rule(&id).is_some() {
         let hash = crate::core::arn::fnv128(format!("{id} {}", group.generation).as_bytes());

@@ -17,24 +17,25 @@ pub mod zone;
 // === impl State ===
 
 impl State {
-    /// Every security group, by id.
+    /// Returns all security groups, ordered by id.
     pub fn security_groups(&self) -> impl Iterator<Item = &SecurityGroup> {
         self.security_groups.values().map(AsRef::as_ref)
     }
 
-    /// The security group with this id, or that of the default VPC with this name.
+    /// Returns the security group with this id, or else the group with this name in the default VPC.
     pub fn security_group(&self, id_or_name: &str) -> Option<&SecurityGroup> {
         let by_id = self.security_groups.get(id_or_name).map(AsRef::as_ref);
         by_id.or_else(|| self.group_named(None, id_or_name))
     }
 
-    /// The security group with this name in a VPC, `None` being the default VPC.
+    /// Returns the security group with this name in a VPC. A `vpc_id` of `None` means the default VPC.
     pub fn group_named(&self, vpc_id: Option<&str>, name: &str) -> Option<&SecurityGroup> {
         let named = self.index.groups_by_name.get(name)?.iter().filter_map(|id| self.security_groups.get(id));
         named.map(AsRef::as_ref).find(|group| group.vpc_id.as_deref() == vpc_id)
     }
 
-    /// As [`Self::security_group`], but also finds the default group of the default VPC while it has no record.
+    /// Looks up a group like [`Self::security_group`], but also finds the default VPC's default group while it is not
+    /// stored yet.
     pub fn group_or_default(&self, id_or_name: &str) -> Option<Cow<'_, SecurityGroup>> {
         self.security_group(id_or_name).map(Cow::Borrowed).or_else(|| {
             let default = SecurityGroup::unchanged_default();
@@ -47,11 +48,12 @@ impl State {
 // === impl Addressing ===
 
 impl Addressing {
-    /// The block that an instance gets: its own if it has one, else a free one. `None`: all are in use.
+    /// Chooses the address block for an instance: its current block if it has one, otherwise a free block. Returns
+    /// `None` if all blocks are in use.
     ///
-    /// One that an instance had which is not forgotten yet is the last resort: its host may not know that it is over.
-    /// Where the search begins follows from the instance's id, so that instances that register at the same time seldom
-    /// want the same block.
+    /// The block of a deregistered instance that is still in the state is the last resort, because its host may not
+    /// know that it was deregistered. The search starts at an offset derived from the instance id, so instances that
+    /// register concurrently rarely choose the same block.
     pub fn choose(&self, state: &Installation, instance: InstanceId) -> Option<Block> {
         let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
         let own = known.and_then(|known| known.network).map(|place| place.block);
@@ -68,7 +70,7 @@ impl Addressing {
 // === impl Installation ===
 
 impl Installation {
-    /// The blocks that may not be given to others, over all regions, and whose they are.
+    /// Returns the address blocks that are in use in any region, each with the instance that holds it.
     pub fn blocks_in_use(&self) -> impl Iterator<Item = (InstanceId, Block)> {
         self.every_region().flat_map(|region| {
             let held = region.instances().filter(|instance| region.holds_block(instance));
@@ -76,7 +78,8 @@ impl Installation {
         })
     }
 
-    /// The blocks of all instances that are not forgotten, over all regions, and whose they are.
+    /// Returns the address block of every instance in the state, in any region, including deregistered instances that
+    /// are not purged yet.
     fn blocks_remembered(&self) -> impl Iterator<Item = (InstanceId, Block)> {
         let instances = self.every_region().flat_map(State::instances);
         instances.filter_map(|instance| Some((instance.id, instance.network?.block)))
@@ -84,7 +87,8 @@ impl Installation {
 }
 
 impl State {
-    /// Whether a task with an address of its block may be there.
+    /// Returns whether an instance's address block is in use: the instance is still registered, or has a task that has
+    /// not stopped.
     fn holds_block(&self, instance: &ContainerInstance) -> bool {
         instance.status != InstanceStatus::Inactive
             || self.tasks_on(instance.id).any(|task| !task.is_stopped())

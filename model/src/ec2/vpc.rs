@@ -1,9 +1,9 @@
-//! VPCs and what belongs to them: the stored types and their command.
+//! The stored types of VPCs and their resources, and the command that changes them.
 //!
-//! All resources are in one table, by id. The resources of the default VPC exist without a record, and get one when they
-//! are first changed. `apply` ensures that every reference leads to a resource and that no two resources conflict.
+//! All resources are in one table, keyed by id. The default VPC's resources exist implicitly, and are stored when they
+//! are first changed. `apply` ensures that every reference resolves to a resource and that no two resources conflict.
 
-// The type of an address, which is in `core` because it does no I/O.
+// `core::net` has the address type without any I/O.
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ mod kind;
 
 pub use kind::{Kind, Spec};
 
-/// The feature level of VPCs.
+/// The feature level that VPCs require.
 pub const LEVEL: u32 = 16;
 
 /// A block of IPv4 addresses.
@@ -31,161 +31,157 @@ pub type Cidr = Block;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     pub(crate) resources: OrdMap<String, Arc<Resource>>,
-    /// Recorded with the first resource, and from then on when a host registers in a new zone.
+    /// The zone letters (the `a` of `us-east-1a`). They are stored with the first resource, and from then on whenever a
+    /// host registers in a new zone.
     #[serde(default, skip_serializing_if = "Letters::is_empty")]
     pub(crate) letters: Letters,
 }
 
-/// Changes resources, all or none.
+/// Stores and deletes VPC resources atomically.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// Each has the generation that was read, which is 0 without a record.
+    /// The resources to store. Each carries the generation that validation read, or 0 if it was not stored.
     pub put: Vec<Resource>,
-    /// Ids.
+    /// The ids of the resources to delete.
     pub delete: Vec<String>,
-    /// The zones of the region, sorted. Those without a letter get one.
+    /// The region's zones, sorted. A zone that has no letter yet is assigned one.
     pub zones: Vec<String>,
 }
 
-/// What all resources have.
+/// A VPC resource: the fields common to all types, and the type-specific `spec`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Resource<T = Spec> {
-    /// Its prefix tells the type.
+    /// The resource id, whose prefix identifies the type.
     pub id: String,
-    /// Counts changes.
+    /// Incremented on every change.
     pub generation: Generation,
-    /// By key.
     pub tags: BTreeMap<String, String>,
-    /// Of the request that created it.
+    /// The client token of the request that created the resource.
     pub client_token: Option<String>,
-    /// The rest.
+    /// The type-specific fields.
     pub spec: T,
 }
 
-/// A network of its own.
+/// A VPC: an isolated virtual network.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Vpc {
-    /// With their association ids, the primary one first. The default VPC has none: its range is a setting of the controllers.
+    /// The association id and CIDR block of each range, primary first. Empty for the default VPC, whose range is a
+    /// controller setting.
     pub cidrs: Vec<(String, Cidr)>,
-    /// For subnets that have no association of their own.
+    /// The main route table, used by subnets without an explicit association.
     pub main_table: Association,
-    /// The id of its default network ACL.
+    /// The id of the VPC's default network ACL.
     pub default_acl: String,
-    /// The id of its default security group.
+    /// The id of the VPC's default security group.
     pub default_group: String,
-    /// No effect.
+    /// The instance tenancy. It is stored for API compatibility, and has no effect.
     pub tenancy: String,
-    /// No effect.
+    /// `EnableDnsSupport`. It is stored for API compatibility, and has no effect.
     pub dns_support: bool,
-    /// No effect.
+    /// `EnableDnsHostnames`. It is stored for API compatibility, and has no effect.
     pub dns_hostnames: bool,
-    /// No effect.
+    /// `EnableNetworkAddressUsageMetrics`. It is stored for API compatibility, and has no effect.
     pub usage_metrics: bool,
 }
 
-/// An imported public key. It has no effect.
+/// An imported public key. It is stored, but not installed on any machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPair {
-    /// Unique in its region.
+    /// The name, unique in the region.
     pub name: String,
-    /// In OpenSSH's format.
+    /// The public key, in OpenSSH format.
     pub public_key: String,
 }
 
 /// The link from a subnet or a VPC to a route table or a network ACL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Association {
-    /// Its own id.
+    /// The association id.
     pub id: String,
-    /// The id of the table or the ACL.
+    /// The id of the route table or network ACL.
     pub target: String,
 }
 
-/// A part of a VPC in one zone.
+/// A subnet: an address range of a VPC in one availability zone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subnet {
-    /// Its VPC.
     pub vpc_id: String,
-    /// None for the default subnet of a zone, which spans the range of the default VPC.
+    /// The CIDR block. `None` for the default subnet of a zone, which spans the default VPC's whole range.
     pub cidr: Option<Cidr>,
-    /// As it was given: `us-east-1a`, or the name that hosts use.
+    /// The zone as given in the request: an EC2 name such as `us-east-1a`, or the name that hosts use.
     pub zone: String,
-    /// None if it uses the main route table.
+    /// The route table association. `None` if the subnet uses the VPC's main route table.
     pub table: Option<Association>,
-    /// Its network ACL.
+    /// The network ACL association.
     pub acl: Association,
-    /// No effect.
+    /// `MapPublicIpOnLaunch`. It is stored for API compatibility, and has no effect.
     pub map_public_ip: bool,
-    /// No effect.
+    /// `PrivateDnsHostnameTypeOnLaunch`. It is stored for API compatibility, and has no effect.
     pub hostname_type: String,
-    /// No effect.
+    /// `EnableResourceNameDnsARecordOnLaunch`. It is stored for API compatibility, and has no effect.
     pub dns_a_record: bool,
 }
 
-/// Routes besides the local ones.
+/// A route table. The VPC's local routes are implicit and not stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RouteTable {
-    /// Its VPC.
     pub vpc_id: String,
-    /// Each destination appears once.
+    /// The routes, at most one for each destination.
     pub routes: Vec<Route>,
 }
 
-/// A route to a gateway. It outlives the gateway, as a blackhole.
+/// A route to a gateway. If the gateway is deleted, the route remains as a blackhole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// Where it leads.
+    /// The destination CIDR block.
     pub destination: Range,
     /// The id of an internet gateway or a NAT gateway.
     pub gateway: String,
 }
 
-/// Addresses of either family.
+/// An IPv4 or IPv6 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Range {
-    /// IPv4.
     V4(Cidr),
-    /// IPv6, which tasks do not have.
+    /// An IPv6 block. Tasks have no IPv6 addresses.
     V6(Ipv6Block),
 }
 
-/// Makes a default route active while it is attached.
+/// An internet gateway. A default route to it is active while it is attached to the VPC.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct InternetGateway {
-    /// What it is attached to.
+    /// The VPC that the gateway is attached to, or `None` if it is detached.
     pub vpc_id: Option<String>,
 }
 
-/// Makes a default route active. The hosts do the translation.
+/// A NAT gateway. It only makes a default route active: the hosts do the address translation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NatGateway {
-    /// The VPC of its subnet.
+    /// The VPC of the gateway's subnet.
     pub vpc_id: String,
-    /// Its subnet.
     pub subnet_id: String,
-    /// Its elastic IP address. A private gateway has none.
+    /// The allocation id of the gateway's elastic IP address. `None` for a private gateway.
     pub allocation_id: Option<String>,
-    /// No effect.
+    /// The private IP address. It is stored for API compatibility, and has no effect.
     pub private_ip: Option<Ipv4Addr>,
-    /// When it was created.
     pub created_at: Timestamp,
 }
 
-/// An elastic IP address. No packet ever has it.
+/// An elastic IP address. It exists only in the API and is never used in traffic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Address {
-    /// From a range that is reserved for documentation.
+    /// The address, from a range that is reserved for documentation.
     pub ip: Ipv4Addr,
 }
 
-/// A VPC endpoint. It has no effect.
+/// A VPC endpoint. It is stored for API compatibility, and has no effect on traffic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub vpc_id: String,
     pub service_name: String,
-    /// Otherwise it is an interface endpoint.
+    /// `true` for a gateway endpoint, `false` for an interface endpoint.
     pub is_gateway: bool,
-    /// It allows everything.
+    /// The endpoint policy. Only policies that allow everything are accepted.
     pub policy: Option<String>,
     pub tables: BTreeSet<String>,
     pub subnets: BTreeSet<String>,
@@ -199,57 +195,56 @@ pub struct Endpoint {
 /// A network ACL. Every entry allows all traffic of one direction and one address family.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Acl {
-    /// Its VPC.
     pub vpc_id: String,
-    /// Each number appears once in a direction.
+    /// The entries. Rule numbers are unique within each direction.
     pub entries: Vec<AclEntry>,
 }
 
-/// See [`Acl`].
+/// An entry of an [`Acl`], which allows all traffic of one direction and one address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclEntry {
-    /// Whether it is about outbound traffic.
+    /// Whether the entry applies to outbound traffic.
     pub is_egress: bool,
     /// The rule number.
     pub number: i32,
-    /// Whether it allows `::/0` instead of `0.0.0.0/0`.
+    /// Whether the entry allows `::/0` instead of `0.0.0.0/0`.
     pub is_ipv6: bool,
 }
 
 // === impl Tables ===
 
 impl Tables {
-    /// Whether nothing is stored.
+    /// Returns whether no resources and no zone letters are stored.
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty() && self.letters.is_empty()
     }
 
-    /// Whether any resource has a record.
+    /// Returns whether any resource is stored.
     pub fn has_resources(&self) -> bool {
         !self.resources.is_empty()
     }
 
-    /// The letters that are recorded.
+    /// Returns the stored zone letters.
     pub fn letters(&self) -> &Letters {
         &self.letters
     }
 
-    /// Every record, by id.
+    /// Returns all stored resources, ordered by id.
     pub fn resources(&self) -> impl Iterator<Item = &Resource> {
         self.resources.values().map(AsRef::as_ref)
     }
 
-    /// The record with this id.
+    /// Returns the stored resource with this id.
     pub fn resource(&self, id: &str) -> Option<&Resource> {
         self.resources.get(id).map(AsRef::as_ref)
     }
 
-    /// The record with this id, if it is of this type.
+    /// Returns the stored resource with this id, if it is of type `T`.
     pub fn get<T: Kind>(&self, id: &str) -> Option<&T> {
         T::of(&self.resource(id)?.spec)
     }
 
-    /// The records of a type with their ids, by id.
+    /// Returns the stored resources of type `T` with their ids, ordered by id.
     pub fn all<'a, T: Kind + 'a>(&'a self) -> impl Iterator<Item = (&'a str, &'a T)> {
         let from = self.resources.range(format!("{}-", T::PREFIX)..);
         from.map_while(|(id, resource)| Some((id.as_str(), T::of(&resource.spec)?)))
@@ -259,12 +254,12 @@ impl Tables {
 // === impl Resource ===
 
 impl<T: Kind> Resource<T> {
-    /// A resource without a record and without tags.
+    /// Creates a resource that is not stored yet (generation 0) and has no tags.
     pub fn new(id: String, spec: T) -> Self {
         Self { id, generation: 0, tags: BTreeMap::new(), client_token: None, spec }
     }
 
-    /// The same as it is stored.
+    /// Converts the resource to the type-erased form in which it is stored.
     pub fn untyped(self) -> Resource {
         let Self { id, generation, tags, client_token, spec } = self;
         Resource { id, generation, tags, client_token, spec: spec.into() }
@@ -272,7 +267,7 @@ impl<T: Kind> Resource<T> {
 }
 
 impl Resource {
-    /// The same, if it is of this type.
+    /// Returns a typed copy of the resource, or `None` if it is not of type `T`.
     pub fn typed<T: Kind>(&self) -> Option<Resource<T>> {
         Some(Resource {
             spec: T::of(&self.spec)?.clone(),
@@ -287,13 +282,13 @@ impl Resource {
 // === impl Acl ===
 
 impl Acl {
-    /// The default ACL of a VPC.
+    /// Creates a VPC's default ACL, which allows all IPv4 traffic in both directions.
     pub fn open(vpc_id: String) -> Self {
         let entries = [false, true].map(|is_egress| AclEntry { is_egress, number: 100, is_ipv6: false });
         Self { vpc_id, entries: entries.to_vec() }
     }
 
-    /// Whether it allows IPv4 in both directions.
+    /// Returns whether the ACL allows IPv4 traffic in both directions.
     pub fn is_open(&self) -> bool {
         let allows = |is_egress| self.entries.iter().any(|it| it.is_egress == is_egress && !it.is_ipv6);
         allows(false) && allows(true)

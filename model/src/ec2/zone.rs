@@ -1,17 +1,20 @@
-//! AWS's names for availability zones. `us-east-1a` names the first zone of the region, whatever the hosts call it.
+//! Maps AWS-style availability zone names to the hosts' zones. `us-east-1a` names the region's first zone, whatever the
+//! hosts call it. The `a` is the zone's letter.
 //!
-//! A zone gets the first free letter and never loses it. A zone that hosts already call `us-east-1b` gets its own letter.
+//! A zone is assigned the first free letter and never loses it. A zone that hosts already call `us-east-1b` gets the
+//! letter `b`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Which zone each letter names.
+/// The mapping from zone letters (the `a` of `us-east-1a`) to the zone names that hosts use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Letters(BTreeMap<char, String>);
 
-/// The letter of a name such as `us-east-1a`, if it is one of this region.
+/// Returns the trailing letter of a zone name such as `us-east-1a`, or `None` if the name is not of that form for this
+/// region.
 pub fn letter(name: &str, region: &str) -> Option<char> {
     match name.strip_prefix(region)?.as_bytes() {
         &[letter @ b'a'..=b'z'] => Some(char::from(letter)),
@@ -19,12 +22,12 @@ pub fn letter(name: &str, region: &str) -> Option<char> {
     }
 }
 
-/// How many letters come before this one.
+/// Returns the zero-based position of a letter in the alphabet.
 pub fn position(letter: char) -> usize {
     ('a'..letter).count()
 }
 
-/// The zone id of a letter: `use1-az1` for `us-east-1a`.
+/// Returns the AWS-style zone id for a zone letter: `use1-az1` for `us-east-1a`.
 pub fn id(letter: char, region: &str) -> String {
     let directions = ["north", "south", "east", "west", "central"];
     let short = directions.iter().fold(region.replace('-', ""), |text, word| text.replace(word, &word[..1]));
@@ -39,22 +42,22 @@ impl Letters {
         self.0.is_empty()
     }
 
-    /// The zone of a letter.
+    /// Returns the zone that a letter is assigned to.
     pub fn zone(&self, letter: char) -> Option<&str> {
         self.0.get(&letter).map(String::as_str)
     }
 
-    /// The letter of a zone.
+    /// Returns the letter that is assigned to a zone.
     pub fn of(&self, zone: &str) -> Option<char> {
         self.iter().find(|(_, named)| *named == zone).map(|(letter, _)| letter)
     }
 
-    /// Letters and their zones, in alphabetical order.
+    /// Returns the zone letters and their zones, in alphabetical order.
     pub fn iter(&self) -> impl Iterator<Item = (char, &str)> {
         self.0.iter().map(|(letter, zone)| (*letter, zone.as_str()))
     }
 
-    /// Gives letters to those of the zones that have none, in the order given.
+    /// Assigns a letter to each of `zones` that has none, in the order given.
     pub fn assign<'a>(&mut self, zones: impl IntoIterator<Item = &'a String>, region: &str) {
         let mut others = Vec::new();
         for zone in zones {

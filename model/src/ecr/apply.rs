@@ -1,6 +1,7 @@
-//! Applies the commands of the registry.
+//! Applies the commands of the image registry.
 //!
-//! What may be removed is checked again here, so the log decides every race between a push, a deployment and a deletion.
+//! Whether an image or layer may be removed is checked again here, so the order of the Raft log decides every race
+//! between a push, a deployment and a deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,14 +75,15 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             hosts.drain(..hosts.len().saturating_sub(HOSTS));
         }
     }
-    // Empty tables are left out of snapshots.
+    // Empty tables are left out of snapshots, so clear the hosts to keep the state equal to a restored snapshot.
     if context.state.ecr.is_empty() {
         context.state.ecr.hosts.clear();
     }
     APPLIED
 }
 
-/// Changes a copy of the repository, and stores it if `change` succeeds and the region has room for what it added.
+/// Applies `change` to a copy of the repository, and stores the copy if `change` succeeds and the region stays within
+/// its entry limit.
 fn edit(
     context: &mut Context<'_>,
     name: &str,
@@ -193,7 +195,7 @@ fn put_image(context: &mut Context<'_>, put: &PutImage) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// An image that something needs is only hidden. The garbage collector removes it later.
+/// Deletes tags and images. An image that is still in use is only hidden, and the garbage collector removes it later.
 fn delete_images(repository: &mut Repository, deletions: &[Deletion], region: &State, now: Timestamp) {
     let usage = Usage::of(repository, region);
     let mut doomed = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The commands of the registry. Each names only what it changes, so concurrent pushes do not conflict.
+//! The commands of the image registry. Each command contains only its own change, so concurrent pushes do not conflict.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::core::digest::Digest;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
 
-/// A change of the registry.
+/// A change to the image registry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds an empty repository.
@@ -31,36 +31,36 @@ pub enum Command {
     PutImage(Box<PutImage>),
     /// Removes tags and images at a user's request.
     DeleteImages { repository: String, deletions: Vec<Deletion> },
-    /// Removes images that nothing needs. One that no longer has exactly the listed tags is left alone.
+    /// Removes unused images. An image whose tags differ from the listed ones is skipped.
     ExpireImages { repository: String, images: Vec<(Digest, Vec<String>)> },
     /// Adds a pull-through cache rule.
     CreateCacheRule(CacheRule),
-    /// Replaces the secret of a rule.
+    /// Replaces the credentials secret of a pull-through cache rule.
     UpdateCacheRule { prefix: String, credential_arn: Option<String> },
-    /// Deletes the rule with this prefix.
+    /// Deletes the pull-through cache rule with this prefix.
     DeleteCacheRule(String),
-    /// Records the host that a controller puts into `repositoryUri`.
+    /// Records the registry host name that a controller puts into `repositoryUri`.
     AddHost(String),
 }
 
 /// A setting of a repository.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Setting {
-    /// Which tags may move.
+    /// The tag mutability, which decides the tags that can be overwritten.
     Mutability(Mutability),
-    /// `scanOnPush`.
+    /// ECR's `scanOnPush` setting.
     ScanOnPush(bool),
-    /// The repository policy.
+    /// The repository policy. `None` deletes it.
     Policy(Option<Document>),
-    /// The text of the lifecycle policy.
+    /// The text of the lifecycle policy. `None` deletes it.
     Lifecycle(Option<String>),
     /// The text of the lifecycle policy to preview.
     Preview(String),
-    /// Resource tags.
+    /// A change to the repository's resource tags.
     Tags {
-        /// Those to set.
+        /// The tags to add or overwrite.
         put: BTreeMap<String, String>,
-        /// The keys of those to remove.
+        /// The keys of the tags to remove.
         remove: Vec<String>,
     },
 }
@@ -72,20 +72,21 @@ pub struct PutImage {
     pub repository: String,
     /// The digest of the manifest.
     pub digest: Digest,
-    /// What the manifest says.
+    /// The parsed manifest.
     pub manifest: Manifest,
-    /// The tag to point at it.
+    /// The tag to point at the image, if any.
     pub tag: Option<String>,
-    /// Whether it comes from an upstream registry. Its repository is then created, and its layers are fetched on demand.
+    /// Whether the image comes from an upstream registry through a cache rule. If so, its repository is created if
+    /// necessary, and its layers are fetched on demand.
     pub is_cached: bool,
 }
 
 /// One tag or image to delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// The image.
+    /// The digest of the image's manifest.
     pub digest: Digest,
-    /// Only this tag is removed, if it still points at the image. Without one, the image is deleted.
+    /// If set, only this tag is removed, provided that it still points at the image. `None` deletes the image.
     pub tag: Option<String>,
     /// Whether the image stays when its last tag is removed.
     pub keeps_image: bool,

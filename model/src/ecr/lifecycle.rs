@@ -1,6 +1,7 @@
 //! Lifecycle policies, evaluated as ECR's user guide describes.
 //!
-//! Every rule judges all images. A rule then expires only those that no rule with a higher priority selects.
+//! Every rule is evaluated against all images. A rule then expires only the images that no higher-priority rule
+//! selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::core::digest::Digest;
 use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 
-/// A valid policy. Its rules are sorted by priority.
+/// A validated lifecycle policy, with its rules sorted by priority.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
@@ -65,7 +66,7 @@ enum Action {
 }
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// Wildcards in a pattern. Source: ECR user guide.
+/// The maximum number of wildcards in a tag pattern. Source: ECR user guide.
 const WILDCARDS: usize = 4;
 
 // === impl Policy ===
@@ -158,7 +159,8 @@ impl Rule {
 // === impl Selection ===
 
 impl Selection {
-    /// Every entry of a list must match one of the image's tags.
+    /// Returns whether the rule selects an image with these tags. Every prefix or pattern in the rule must match one of
+    /// the tags.
     fn selects(&self, tags: &[String]) -> bool {
         let has_prefix = |prefix: &String| tags.iter().any(|tag| tag.starts_with(prefix));
         let has_pattern = |pattern: &String| tags.iter().any(|tag| matches(tag, pattern));
@@ -173,7 +175,7 @@ impl Selection {
     }
 }
 
-/// Matches `*` wildcards in linear time and without allocating, since every tag meets every pattern.
+/// Matches `*` wildcards in linear time and without allocating, because every tag is tested against every pattern.
 fn matches(tag: &str, pattern: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return tag == pattern };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));

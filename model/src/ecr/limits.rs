@@ -2,50 +2,53 @@
 
 use std::time::Duration;
 
-/// Repositories in a region.
+/// The maximum number of repositories in a region.
 pub const REPOSITORIES: usize = 10_000;
-/// Images in a repository.
+/// The maximum number of images in a repository.
 pub const IMAGES_PER_REPOSITORY: usize = 20_000;
-/// Tags of an image. Source: ECR quotas.
+/// The maximum number of tags on an image. Source: ECR quotas.
 pub const TAGS_PER_IMAGE: usize = 1_000;
-/// Layers of an image, or manifests of an index. Source: ECR quotas.
+/// The maximum number of layers in an image, or of manifests in an index. Source: ECR quotas.
 pub const REFERENCES_PER_IMAGE: usize = 4_200;
-/// Images, tags, layers and references between them in a region. It bounds the registry's share of the state.
+/// The maximum total of images, tags, layers and references between them in a region. It bounds the registry's share of
+/// the state.
 pub const ENTRIES: usize = 1_000_000;
-/// Annotations count as one entry for this many bytes.
+/// The number of annotation bytes that count as one entry towards [`ENTRIES`].
 pub const BYTES_PER_ENTRY: usize = 100;
-/// A manifest. Source: OCI Distribution Specification, "at least 4 megabytes".
+/// The maximum size of a manifest. Source: OCI Distribution Specification, "at least 4 megabytes".
 pub const MANIFEST_BYTES: usize = 4_000_000;
-/// The annotations of a manifest with a subject, which the referrers API returns from the state.
+/// The maximum size of the annotations of a manifest with a `subject`. They are stored in the state, for the referrers
+/// API.
 pub const ANNOTATION_BYTES: usize = 64 << 10;
-/// A media type. Source: RFC 6838.
+/// The maximum length of a media type. Source: RFC 6838.
 pub const MEDIA_TYPE_LENGTH: usize = 255;
-/// One part of `UploadLayerPart`. In base64 it still fits into a request.
+/// The maximum size of one `UploadLayerPart` part, chosen so that it still fits in a request after base64 encoding.
 pub const PART_BYTES: usize = 2 << 20;
-/// A repository name. Source: ECR API.
+/// The maximum length of a repository name. Source: ECR API.
 pub const NAME_LENGTH: usize = 256;
-/// A tag. Source: ECR API.
+/// The maximum length of an image tag. Source: ECR API.
 pub const TAG_LENGTH: usize = 300;
-/// Images, layers or repositories in one request. Source: ECR API.
+/// The maximum number of images, layers or repositories in one request. Source: ECR API.
 pub const BATCH: usize = 100;
-/// The entries of a page. Source: ECR API.
+/// The maximum number of results in a page. Source: ECR API.
 pub const PAGE: i32 = 1_000;
-/// A repository policy. Source: ECR API.
+/// The maximum size of a repository policy. Source: ECR API.
 pub const POLICY_BYTES: usize = 10_240;
-/// A lifecycle policy. Source: ECR API.
+/// The maximum size of a lifecycle policy. Source: ECR API.
 pub const LIFECYCLE_BYTES: usize = 30_720;
-/// Rules of a lifecycle policy. Source: ECR quotas.
+/// The maximum number of rules in a lifecycle policy. Source: ECR quotas.
 pub const LIFECYCLE_RULES: usize = 50;
-/// Prefixes or patterns of a lifecycle rule.
+/// The maximum number of tag prefixes or patterns in a lifecycle rule.
 pub const TAGS_PER_RULE: usize = 10;
-/// Exclusion filters of a repository. Source: ECR API.
+/// The maximum number of tag mutability exclusion filters of a repository. Source: ECR API.
 pub const EXCLUSIONS: usize = 5;
-/// Pull-through cache rules in a region. Source: ECR quotas.
+/// The maximum number of pull-through cache rules in a region. Source: ECR quotas.
 pub const CACHE_RULES: usize = 50;
-/// Registry hosts that are remembered. The oldest is dropped.
+/// The maximum number of registry host names that are stored. Beyond it, the oldest is dropped.
 pub const HOSTS: usize = 64;
-/// Images or layers that one command of the garbage collector removes. The rest follow in the next.
+/// The maximum number of images or layers that one garbage collection command removes. The rest are removed by later
+/// commands.
 pub const REMOVALS: usize = 500;
 
-/// A cached tag is compared with the upstream registry after this time. Source: ECR user guide.
+/// The age after which a cached tag is checked against the upstream registry again. Source: ECR user guide.
 pub const CACHE_FRESHNESS: Duration = Duration::from_secs(24 * 3_600);

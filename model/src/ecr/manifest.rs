@@ -1,4 +1,5 @@
-//! What the registry needs to know of a manifest: its type, and what it refers to.
+//! Parses the parts of an image manifest that the registry needs: its media type, and the layers and manifests that it
+//! refers to.
 //!
 //! The bytes are stored and served unchanged, so fields that are not read here are preserved.
 
@@ -10,31 +11,32 @@ use super::limits::{ANNOTATION_BYTES, MANIFEST_BYTES, MEDIA_TYPE_LENGTH, REFEREN
 use crate::core::digest::Digest;
 use crate::core::error::ApiError;
 
-/// An OCI image or artifact.
+/// The media type of an OCI image or artifact manifest.
 pub const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// An OCI image index.
+/// The media type of an OCI image index.
 pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-/// A Docker image, schema 2.
+/// The media type of a Docker image manifest, schema 2.
 pub const DOCKER_IMAGE: &str = "application/vnd.docker.distribution.manifest.v2+json";
-/// A Docker manifest list.
+/// The media type of a Docker manifest list.
 pub const DOCKER_INDEX: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
 /// A parsed manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// One of the four constants of this module.
+    /// One of [`OCI_IMAGE`], [`OCI_INDEX`], [`DOCKER_IMAGE`] and [`DOCKER_INDEX`].
     pub media_type: String,
-    /// Its `artifactType`, or else the media type of its configuration.
+    /// The manifest's `artifactType`, or else the media type of its configuration.
     pub artifact_type: Option<String>,
-    /// The length of its JSON.
+    /// The size of the manifest's JSON, in bytes.
     pub size: u64,
-    /// The sizes of its configuration and its layers. Layers that are hosted elsewhere are left out.
+    /// The sizes of the configuration blob and the layers, by digest. Foreign layers, which are hosted elsewhere, are
+    /// left out.
     pub layers: BTreeMap<Digest, u64>,
-    /// The sizes of the manifests that it lists, if it is an index.
+    /// For an index, the sizes of the manifests that it lists, by digest.
     pub children: BTreeMap<Digest, u64>,
-    /// The manifest that it describes, if it is a signature or the like.
+    /// For a signature or a similar artifact, the digest of the manifest that it describes.
     pub subject: Option<Digest>,
-    /// Empty unless it has a subject.
+    /// The manifest's annotations. Empty unless the manifest has a `subject`.
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -63,7 +65,8 @@ struct Descriptor {
 // === impl Manifest ===
 
 impl Manifest {
-    /// Parses a manifest. `declared` is the media type that it was sent with, which must agree with its own.
+    /// Parses a manifest. `declared` is the media type from the request, which must agree with the manifest's
+    /// `mediaType`.
     pub fn parse(bytes: &[u8], declared: Option<&str>) -> Result<Self, ApiError> {
         if bytes.len() > MANIFEST_BYTES {
             return Err(invalid(format!("it is larger than {MANIFEST_BYTES} bytes")));
@@ -76,7 +79,8 @@ impl Manifest {
         }
         let media_type = document.media_type(declared)?;
         let Document { artifact_type, config, layers, manifests, subject, annotations, .. } = document;
-        // A document that is both would mean different things to different clients (CVE-2021-41190).
+        // A document that is both an image and an index would mean different things to different clients
+        // (CVE-2021-41190).
         match (matches!(media_type, OCI_INDEX | DOCKER_INDEX), &config, &layers, &manifests) {
             (true, None, None, _) | (false, Some(_), _, None) => {}
             (true, ..) => return Err(invalid("an index must not have a configuration or layers")),
@@ -106,7 +110,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The size of its annotations.
+    /// Returns the total size of the annotations' keys and values, in bytes.
     pub(super) fn annotation_bytes(&self) -> usize {
         self.annotations.iter().map(|(key, value)| key.len() + value.len()).sum()
     }

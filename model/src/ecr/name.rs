@@ -7,10 +7,9 @@ use super::limits::{NAME_LENGTH, TAG_LENGTH};
 use crate::core::digest::Digest;
 use crate::core::error::ApiError;
 
-/// A tag or a digest.
+/// A reference to an image within a repository: a tag or a digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reference {
-    /// A tag.
     Tag(String),
     /// The digest of a manifest.
     Digest(Digest),
@@ -19,13 +18,13 @@ pub enum Reference {
 /// An image in the built-in registry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Local {
-    /// The name of its repository.
+    /// The repository name.
     pub repository: String,
-    /// Which image of the repository.
+    /// The image's tag or digest.
     pub reference: Reference,
 }
 
-/// Rejects what is not a repository name.
+/// Returns an error unless `name` is a valid repository name.
 pub fn check_repository(name: &str) -> Result<(), ApiError> {
     if (2..=NAME_LENGTH).contains(&name.len()) && name.split('/').all(is_component) {
         return Ok(());
@@ -36,7 +35,7 @@ pub fn check_repository(name: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// Rejects what is not a tag.
+/// Returns an error unless `tag` is a valid image tag.
 pub fn check_tag(tag: &str) -> Result<(), ApiError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if (1..=TAG_LENGTH).contains(&tag.len()) && !tag.starts_with(['.', '-']) && tag.bytes().all(is_allowed) {
@@ -48,7 +47,7 @@ pub fn check_tag(tag: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// Reads a digest in a request.
+/// Parses a digest from a request.
 pub fn digest(text: &str) -> Result<Digest, ApiError> {
     text.parse().map_err(|error| ApiError::invalid(format!("Invalid digest '{text:.150}': {error}.")))
 }

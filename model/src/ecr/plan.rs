@@ -1,5 +1,5 @@
-//! Garbage collection: images that a lifecycle policy expires, deleted images that are no longer needed, and layers that
-//! no image refers to. The blob store then deletes the bytes that the state no longer names.
+//! Garbage collection of images that a lifecycle policy expires, deleted images that are not in use, and layers that no
+//! image refers to. The blob store then deletes the blobs that the state does not refer to.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::core::digest::Digest;
 use crate::core::time::Timestamp;
 use crate::state::State;
 
-/// What to remove from a repository now. `grace` is how long a push may take.
+/// Returns the commands that remove a repository's garbage. `grace` is the longest time that a push may take.
 pub fn collect(repository: &Repository, region: &State, now: Timestamp, grace: Duration) -> Vec<Command> {
     let (name, settled) = (|| repository.name.clone(), now.minus(grace));
     let mut commands = Vec::new();

@@ -1,4 +1,4 @@
-//! One repository. Its methods keep tags, images and the reference counts of layers consistent.
+//! An image repository. Its methods keep tags, images and the reference counts of layers consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,83 +15,84 @@ use crate::core::pattern::is_like;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
 
-/// A repository.
+/// An ECR repository with its settings, images, tags and layers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Repository {
-    /// Unique in its region.
+    /// The name, unique in the region.
     pub name: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Which tags may move.
+    /// The setting that decides which image tags can be overwritten.
     pub mutability: Mutability,
-    /// Stored and returned. Images then report that no scanner is configured.
+    /// ECR's `scanOnPush`. It is stored and returned, but nothing is scanned: images report that no scanner is
+    /// configured.
     pub scan_on_push: bool,
     /// The repository policy.
     pub policy: Option<Document>,
-    /// The lifecycle policy, as it was given.
+    /// The text of the lifecycle policy, as given in the request.
     pub lifecycle: Option<String>,
     /// The lifecycle policy of the last preview.
     pub preview: Option<String>,
-    /// Resource tags.
+    /// The repository's AWS resource tags, as opposed to image tags.
     pub resource_tags: BTreeMap<String, String>,
-    /// By the digest of their manifest.
+    /// The images, by manifest digest.
     pub images: OrdMap<Digest, Arc<Image>>,
-    /// Image tags.
+    /// The image tags, by name.
     pub tags: OrdMap<String, Tagged>,
-    /// Layers and configurations.
+    /// The layer and configuration blobs, by digest.
     pub layers: OrdMap<Digest, Layer>,
-    /// The sum of [`Image::entries`].
+    /// The sum of [`Image::entries`] over all images, which counts towards the region's entry limit.
     pub(super) image_entries: usize,
 }
 
-/// Which tags may move.
+/// A repository's tag mutability, which decides the image tags that can be overwritten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mutability {
-    /// The rule for most tags.
+    /// Whether tags are immutable, except for those that match `exclusions`.
     pub is_immutable: bool,
-    /// Patterns of the tags for which the opposite holds.
+    /// Patterns of the tags that have the opposite mutability to `is_immutable`.
     pub exclusions: Vec<String>,
 }
 
 /// An image, an index or an artifact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// What its manifest says.
+    /// The parsed manifest.
     pub manifest: Manifest,
-    /// The tags that point at it.
+    /// The tags that point at this image, sorted.
     pub tags: Vec<String>,
-    /// When it was first pushed.
+    /// The time of the image's first push.
     pub pushed_at: Timestamp,
-    /// Whether it was deleted while something needed it. Only hosts can still pull it, by digest.
+    /// Whether the image was deleted while it was still in use. Only hosts can still pull it, by digest.
     pub is_deleted: bool,
 }
 
-/// What a tag points at.
+/// The target of an image tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tagged {
-    /// The image.
+    /// The digest of the image's manifest.
     pub digest: Digest,
-    /// When the upstream registry last confirmed it. A pushed tag has none.
+    /// The time when the upstream registry last confirmed this cached tag. `None` for a pushed tag.
     pub checked_at: Option<Timestamp>,
 }
 
 /// A blob that belongs to a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The number of images that refer to it.
+    /// The number of images that refer to this layer.
     pub references: u32,
-    /// Without references, it is removed one grace period after this.
+    /// The time of the last use. A layer without references is removed one grace period after it.
     pub used_at: Timestamp,
-    /// False for a layer of a cached image that nobody has pulled yet.
+    /// Whether the layer's bytes are in the blob store. `false` for a layer of a cached image that has not been pulled
+    /// yet.
     pub is_stored: bool,
 }
 
 // === impl Repository ===
 
 impl Repository {
-    /// An empty repository with default settings.
+    /// Creates an empty repository with default settings.
     pub fn new(name: &str, now: Timestamp) -> Self {
         Self { name: name.to_owned(), created_at: now, ..Self::default() }
     }
@@ -101,7 +102,7 @@ impl Repository {
         self.images.iter().filter(|(_, image)| !image.is_deleted).map(|(digest, image)| (digest, &**image))
     }
 
-    /// An image, even if it is deleted.
+    /// Looks up an image by tag or digest, including images that are marked as deleted.
     pub fn find(&self, reference: &Reference) -> Option<(&Digest, &Image)> {
         let digest = match reference {
             Reference::Tag(tag) => &self.tags.get(tag)?.digest,
@@ -110,29 +111,29 @@ impl Repository {
         self.images.get_key_value(digest).map(|(digest, image)| (digest, &**image))
     }
 
-    /// An image that is not deleted.
+    /// Looks up an image by tag or digest, ignoring images that are marked as deleted.
     pub fn image(&self, reference: &Reference) -> Option<(&Digest, &Image)> {
         self.find(reference).filter(|(_, image)| !image.is_deleted)
     }
 
-    /// A layer whose bytes are in the blob store.
+    /// Returns the layer with this digest, if its bytes are in the blob store.
     pub fn layer(&self, digest: &Digest) -> Option<&Layer> {
         self.layers.get(digest).filter(|layer| layer.is_stored)
     }
 
-    /// The images that an index lists.
+    /// Returns the digests of the images that are listed by an index that is not deleted.
     pub fn indexed(&self) -> BTreeSet<&Digest> {
         self.visible().flat_map(|(_, image)| image.manifest.children.keys()).collect()
     }
 
-    /// Its manifests and layers in the blob store.
+    /// Returns the digests and sizes of the repository's manifests and layers in the blob store.
     pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64)> {
         let manifests = self.images.iter().map(|(digest, image)| (digest, image.manifest.size));
         let layers = self.layers.iter().filter(|(_, layer)| layer.is_stored);
         manifests.chain(layers.map(|(digest, layer)| (digest, layer.size)))
     }
 
-    /// Rejects an image that is incomplete, moves an immutable tag or exceeds a limit.
+    /// Returns an error if the image is incomplete, would overwrite an immutable tag, or would exceed a limit.
     pub fn check(&self, put: &PutImage) -> Result<(), ApiError> {
         if !put.is_cached {
             let size = |digest: &Digest| self.layer(digest).map(|layer| layer.size);
@@ -168,7 +169,7 @@ impl Repository {
         }
     }
 
-    /// Whether the image is already here, with that tag.
+    /// Returns whether the repository already has the image, with the requested tag if there is one.
     pub fn has(&self, put: &PutImage) -> bool {
         let image = self.images.get(&put.digest).filter(|image| !image.is_deleted);
         image.is_some_and(|image| put.tag.as_ref().is_none_or(|tag| image.tags.contains(tag)))
@@ -226,7 +227,7 @@ impl Repository {
         }
     }
 
-    /// Removes an image. Its layers stay for the grace period, since a push may have been told that they exist.
+    /// Removes an image. Its layers stay for the grace period, because a push in progress may rely on them.
     pub(super) fn remove(&mut self, digest: &Digest, now: Timestamp) {
         self.hide(digest);
         let Some(image) = self.images.remove(digest) else { return };

@@ -1,4 +1,4 @@
-//! Garbage collection and lifecycle policies, through commands on a state.
+//! Tests of garbage collection and lifecycle policies, which apply commands to a state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -72,7 +72,7 @@ fn put(machine: &mut Machine, image: PutImage) -> Result<(), Exception> {
     }
 }
 
-/// Pushes image N with the layer 100 + N.
+/// Pushes the image `number` with one layer, numbered `100 + number`.
 fn push(machine: &mut Machine, number: u8, tag: Option<&str>) {
     upload(machine, 100 + number);
     put(machine, image(number, tag, &[100 + number], &[])).unwrap();
@@ -100,7 +100,7 @@ fn planned(machine: &Machine) -> Vec<Command> {
     plan::collect(web(machine), &machine.state, machine.now, GRACE)
 }
 
-/// Lets grace periods pass until nothing is left to collect, and returns the numbers of the remaining blobs.
+/// Advances time and runs garbage collection until it finds nothing, and returns the numbers of the remaining blobs.
 fn collect(machine: &mut Machine) -> Vec<u8> {
     for _ in 0..6 {
         machine.now = machine.now.plus(GRACE);
@@ -170,7 +170,7 @@ fn an_index_keeps_its_images_and_an_image_its_signature() {
     set(&mut machine, Setting::Lifecycle(Some(policy(&[keep(1)]))));
     delete(&mut machine, 1);
     assert_eq!(collect(&mut machine), [1, 2, 3, 4, 101, 102]);
-    // The first platform of the next version must not expire the only complete one.
+    // Pushing the first platform image of the next version must not expire the only complete index.
     push(&mut machine, 5, None);
     assert_eq!(planned(&machine), []);
     put(&mut machine, image(6, Some("v1"), &[], &[5])).unwrap();
@@ -317,7 +317,8 @@ proptest! {
         let mut machine = machine();
         set(&mut machine, Setting::Lifecycle(Some(policy(&[keep(3)]))));
         for (step, number, tag) in steps {
-            // An image always has the same content: the upper three are indexes of two lower ones.
+            // Each image number always has the same content: 0 to 2 are plain images, and 3 to 5 are indexes of two of
+            // them.
             let content = |tag: Option<&str>| match number {
                 0..3 => image(number, tag, &[100, 100 + number], &[]),
                 _ => image(number, tag, &[], &[number - 3, number - 2]),

@@ -1,4 +1,4 @@
-//! The operations of ECR, from a request to a command or a response.
+//! Validates ECR requests, and turns each into a command or a response.
 
 use super::{Command, Repository, view};
 use crate::command;
@@ -13,7 +13,7 @@ pub mod layer;
 pub mod lifecycle;
 pub mod repository;
 
-/// Rejects the id of another registry.
+/// Rejects a `registryId` that is not this account's.
 pub fn check_registry(id: &str, region: &State) -> Result<(), ApiError> {
     if id.is_empty() || id == region.scope().account {
         return Ok(());
@@ -27,7 +27,7 @@ pub fn find<'a>(registry_id: &str, name: &str, region: &'a State) -> Result<&'a 
     view::repository(name, region)
 }
 
-/// The `registryId` of a response.
+/// Returns the `registryId` for a response, which is the account id.
 pub fn registry_id(region: &State) -> Option<String> {
     Some(region.scope().account.clone())
 }

@@ -40,12 +40,13 @@ pub fn arn(repository: &str, region: &State) -> String {
     format!("arn:{}:ecr:{}:{}:repository/{repository}", scope.partition, scope.region, scope.account)
 }
 
-/// The host that ECR would have for this account and region.
+/// Returns the registry host name that AWS's ECR would use for this account and region.
 pub fn aws_host(region: &State) -> String {
     format!("{}.dkr.ecr.{}.amazonaws.com", region.scope().account, region.scope().region)
 }
 
-/// The image in the built-in registry that an image name means. Any other name is pulled from where it says.
+/// Resolves an image name to an image in the built-in registry. Returns `None` for any other name, which is pulled from
+/// the registry that it names.
 pub fn resolve(image: &str, region: &State) -> Option<Local> {
     let tables = &region.ecr;
     if tables.is_empty() {
@@ -59,7 +60,7 @@ pub fn resolve(image: &str, region: &State) -> Option<Local> {
     (exists && (host == aws_host(region) || tables.hosts.iter().any(is_own))).then_some(local)
 }
 
-/// The images whose subject is `subject`.
+/// Returns the images, such as signatures, whose manifests have this digest as their OCI `subject`.
 pub fn referrers<'a>(
     repository: &'a Repository,
     subject: &'a Digest,
@@ -67,10 +68,12 @@ pub fn referrers<'a>(
     repository.visible().filter(move |(_, image)| image.manifest.subject.as_ref() == Some(subject))
 }
 
-/// The images that a lifecycle policy expires, each with the priority of its rule, whether or not they are in use.
+/// Returns the images that a lifecycle policy expires, each with the priority of its rule, whether or not they are in
+/// use.
 ///
-/// The parts of an index and the artifacts of an image never expire before it, and count only if they have a tag.
-/// Untagged images that were pushed after `settled` are ignored, because their index may still be on its way.
+/// The children of an index and the artifacts of an image never expire before their parent, and count towards a rule
+/// only if they have a tag. Untagged images that were pushed after `settled` are ignored, because the push of their
+/// index may still be in progress.
 pub fn expiring<'a>(
     repository: &'a Repository,
     policy: &Policy,

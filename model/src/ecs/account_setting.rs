@@ -1,27 +1,27 @@
-//! Account settings: what they are called, what they may be, and what they are when nobody said.
+//! ECS account settings: their allowed values and defaults.
 //!
 //! Source: ECS API, `SettingName`, and the developer guide, "Account settings".
 
 use berth_proto::ecs::v1 as pb;
 
-/// What is to be known of a setting.
+/// The allowed values and the default of an account setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// What it may be.
+    /// The allowed values.
     pub allowed: &'static [&'static str],
-    /// What it is when nobody said.
+    /// The value if the setting has not been set.
     pub default: &'static str,
-    /// Whether AWS alone may change it.
+    /// Whether only AWS may change the setting.
     pub is_managed: bool,
 }
 
 const SWITCH: [&str; 2] = ["enabled", "disabled"];
 
-/// The rules of a setting; none for the unspecified value.
+/// Returns the allowed values and the default of a setting, or `None` for `Unspecified`.
 pub const fn rules(setting: pb::SettingName) -> Option<Rules> {
     let (allowed, default): (&'static [&'static str], _) = match setting {
         pb::SettingName::Unspecified => return None,
-        // Long ARNs are the only ones that there are.
+        // Only the long ARN format is supported.
         pb::SettingName::ServiceLongArnFormat
         | pb::SettingName::TaskLongArnFormat
         | pb::SettingName::ContainerInstanceLongArnFormat => (&["enabled"], "enabled"),

@@ -39,7 +39,7 @@ impl Context<'_> {
         self.changed(Change::Instance { id, cluster, offers_more });
     }
 
-    /// The desired set of this instance's agent is another from this revision on.
+    /// Records that the instance's manifest, the set of tasks that its agent should run, changed in this revision.
     pub(crate) fn manifest_changed(&mut self, id: InstanceId) {
         if let Some(instance) = self.state.instances.get_mut(&id) {
             let instance = std::sync::Arc::make_mut(instance);
@@ -50,7 +50,7 @@ impl Context<'_> {
         }
     }
 
-    /// There is something to look at for the services with tasks on this instance.
+    /// Marks the services with tasks on this instance as not steady, so that they are reconciled.
     fn wake_services_on(&mut self, id: InstanceId) {
         let tasks = self.state.tasks_on(id).filter(|task| !task.is_stopped());
         let services: BTreeSet<ServiceKey> = tasks.filter_map(|task| task.service()).collect();
@@ -62,7 +62,7 @@ impl Context<'_> {
         }
     }
 
-    /// What DAEMON services want of the instances of a cluster may be something else now.
+    /// Marks a cluster's DAEMON services as not steady, so that they are reconciled against the cluster's instances.
     pub(crate) fn wake_daemons(&mut self, cluster: &ClusterName) {
         let keys: Vec<ServiceKey> =
             self.state.daemons_in(cluster).map(|service| service.key.clone()).collect();

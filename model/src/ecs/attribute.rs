@@ -1,4 +1,4 @@
-//! Attributes of container instances: names with optional values, some built in, some an operator's own.
+//! Attributes of container instances: names with optional values, either built in or set by an operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ pub use expression::Expression;
 
 pub mod expression;
 
-/// Name of the attribute with the architecture of the processor: `x86_64` or `arm64`.
+/// The name of the attribute that holds the CPU architecture: `x86_64` or `arm64`.
 pub const CPU_ARCHITECTURE: &str = "ecs.cpu-architecture";
 
-/// Name of the zone attribute.
+/// The name of the attribute that holds the availability zone.
 pub const AVAILABILITY_ZONE: &str = "ecs.availability-zone";
 
-/// Attributes by name. `None` is an attribute that is there without a value.
+/// A container instance's attributes, by name. `None` marks an attribute that has no value.
 ///
-/// Copies share them until one is changed: an instance is copied with every task that it gets, and has dozens.
+/// The map is copy-on-write, because an instance has dozens of attributes and is cloned for every task placed on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Attributes(Arc<BTreeMap<String, Option<String>>>);
 
-/// Whether a text can be the name of an attribute. Source: ECS API, `Attribute`.
+/// Returns whether `text` is a valid attribute name. Source: ECS API, `Attribute`.
 pub fn is_name(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/\\.".contains(&byte);
     (1..=128).contains(&text.len()) && text.bytes().all(allowed)
@@ -31,12 +31,12 @@ pub fn is_name(text: &str) -> bool {
 // === impl Attributes ===
 
 impl Attributes {
-    /// Whether an attribute of this name is there, with or without a value.
+    /// Returns whether an attribute with this name exists, with or without a value.
     pub fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// The value, if the attribute is there and has one.
+    /// Returns an attribute's value, or `None` if the attribute is missing or has no value.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.0.get(name).and_then(Option::as_deref)
     }
@@ -46,22 +46,20 @@ impl Attributes {
         Arc::make_mut(&mut self.0).insert(name.to_owned(), value.map(str::to_owned));
     }
 
-    /// Takes an attribute away; says whether it was there.
+    /// Removes an attribute, and returns whether it existed.
     pub fn remove(&mut self, name: &str) -> bool {
         Arc::make_mut(&mut self.0).remove(name).is_some()
     }
 
-    /// All of them, by name.
+    /// Returns all attributes, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_deref()))
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Capacity providers: named sets of container instances, and the groups that add to them.
+//! Capacity providers: named sets of container instances, and the Auto Scaling groups that add instances to them.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(crate) use division::Division;
 /// The providers that every account has.
 pub const BUILT_IN: [&str; 2] = ["FARGATE", SPOT];
 
-/// The provider of tasks that the owner of a host may interrupt.
+/// The built-in provider for tasks that the owner of a host may interrupt.
 pub const SPOT: &str = "FARGATE_SPOT";
 
 /// The attribute that names the provider of a container instance.
@@ -29,20 +29,20 @@ pub const WAIT: Duration = Duration::from_secs(30 * 60);
 
 const CONSTRAINT_PREFIX: &str = "attribute:berth.capacity-provider == '";
 
-/// A provider that a user created.
+/// A capacity provider that a user created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CapacityProvider {
-    /// Its name, unique in the region.
+    /// The name, unique in the region.
     pub name: String,
-    /// The cluster that it belongs to. Only a provider of managed instances has one.
+    /// The cluster that the provider belongs to. Only a provider of managed instances has one.
     pub cluster: Option<ClusterName>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Its settings and tags. ARN, name, cluster and status are empty in it.
+    /// The provider's settings and tags. The message's ARN, name, cluster and status are left empty.
     pub spec: Wire<pb::CapacityProvider>,
 }
 
-/// Whether a strategy uses providers that users created. It cannot mix them with the built-in ones.
+/// Returns whether a strategy uses providers that users created. A strategy cannot mix those with the built-in
+/// providers.
 pub fn is_custom(strategy: &[pb::CapacityProviderStrategyItem]) -> bool {
     strategy.first().is_some_and(|item| !BUILT_IN.contains(&item.capacity_provider()))
 }
@@ -53,7 +53,8 @@ pub(crate) fn is_fargate(spec: &pb::Service) -> bool {
     spec.launch_type() == pb::LaunchType::Fargate || !(strategy.is_empty() || is_custom(strategy))
 }
 
-/// The provider to whose instances a task of this provider is confined. The built-in ones have no instances of their own.
+/// Returns the provider whose instances a task is confined to: `provider` itself, or `None` for a built-in provider,
+/// which has no dedicated instances.
 pub fn pool(provider: Option<&str>) -> Option<&str> {
     provider.filter(|name| !BUILT_IN.contains(name))
 }
@@ -63,7 +64,7 @@ pub fn constraint(provider: &str) -> Constraint {
     Constraint::MemberOf(format!("{CONSTRAINT_PREFIX}{provider}'"))
 }
 
-/// The provider to which these rules confine a task.
+/// Returns the capacity provider that these placement rules confine a task to, if any.
 pub fn required_by(rules: &PlacementRules) -> Option<&str> {
     rules.constraints.iter().rev().find_map(|constraint| match constraint {
         Constraint::MemberOf(text) => {
@@ -73,7 +74,7 @@ pub fn required_by(rules: &PlacementRules) -> Option<&str> {
     })
 }
 
-/// How a task waits for capacity that is requested now.
+/// Returns the queue settings for a task that starts waiting for capacity at `now`.
 pub(crate) fn queueing(now: Timestamp) -> Queueing {
     Queueing { priority: 0, deadline: Some(now.plus(WAIT)), claimed_at: None }
 }
@@ -81,7 +82,7 @@ pub(crate) fn queueing(now: Timestamp) -> Queueing {
 // === impl CapacityProvider ===
 
 impl CapacityProvider {
-    /// Whether it is a provider of managed instances, which owns its group.
+    /// Returns whether this is a managed instances provider, which owns its Auto Scaling group.
     pub fn is_managed_instances(&self) -> bool {
         self.spec.managed_instances_provider.is_some()
     }
@@ -90,12 +91,12 @@ impl CapacityProvider {
 // === impl Task ===
 
 impl Task {
-    /// Its capacity provider, if a strategy launched it.
+    /// Returns the task's capacity provider, if it was launched with a capacity provider strategy.
     pub fn provider(&self) -> Option<&str> {
         self.spec.as_ref()?.capacity_provider_name.as_deref()
     }
 
-    /// The provider whose instances it must run on.
+    /// Returns the capacity provider whose instances the task must run on, if any.
     pub fn pool(&self) -> Option<&str> {
         pool(self.provider())
     }

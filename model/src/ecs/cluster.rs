@@ -1,4 +1,4 @@
-//! Clusters.
+//! The stored type of ECS clusters.
 
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -7,35 +7,34 @@ use crate::core::id::ClusterName;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// What a cluster may demand of its hosts for tasks of Fargate, beside nothing more than they all have.
+/// The value of the cluster setting `berth.isolation` that requires Fargate tasks to run in a sandbox. The other value
+/// is `shared`.
 pub const SANDBOX: &str = "sandbox";
 
-/// A name that groups services, tasks and container instances.
+/// An ECS cluster: a named group of services, tasks and container instances.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Its name.
     pub name: ClusterName,
-    /// Whether it can be used.
     pub status: ClusterStatus,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Settings, configuration, tags and the rest that is only echoed; counters and ARN are empty in it.
+    /// The settings, configuration, tags and other fields that are returned as given. The message's counters and ARN
+    /// are left empty.
     pub spec: Wire<pb::Cluster>,
 }
 
-/// Whether a cluster can be used.
+/// The lifecycle status of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterStatus {
-    /// In use.
+    /// The cluster can be used.
     Active,
-    /// Deleted, and still describable.
+    /// The cluster was deleted, but can still be described.
     Inactive,
 }
 
 // === impl Cluster ===
 
 impl Cluster {
-    /// Whether tasks of Fargate may only run where they are kept from the kernel of their host.
+    /// Returns whether Fargate tasks may run only on hosts that sandbox them from the host's kernel.
     pub fn demands_sandboxes(&self) -> bool {
         let isolation = pb::ClusterSettingName::Isolation;
         self.spec.settings.iter().any(|one| one.name() == isolation && one.value() == SANDBOX)
@@ -45,7 +44,7 @@ impl Cluster {
 // === impl ClusterStatus ===
 
 impl ClusterStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "ACTIVE",

@@ -20,83 +20,74 @@ pub use rollout::{
 };
 pub use service::{AdvanceService, NewDeployment, ServiceUpdate};
 
-/// A line about a task.
+/// A message to record in a task's event history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskNote {
-    /// The task.
     pub task: TaskId,
-    /// For people.
+    /// The human-readable message.
     pub message: String,
 }
 
-/// Tags to put on a resource and to take away.
+/// Tags to add to and remove from a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tagging {
-    /// The resource.
     pub resource: Taggable,
-    /// To put; one with the key of another takes its place.
+    /// The tags to add. Each replaces an existing tag with the same key.
     pub put: Vec<Tag>,
-    /// Keys of those to take away.
+    /// The keys of the tags to remove.
     pub remove: Vec<String>,
 }
 
-/// What has tags.
+/// An ECS resource that can have tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Taggable {
-    /// A cluster.
     Cluster(ClusterName),
-    /// A service.
     Service(ServiceKey),
     /// A revision of a task definition.
     TaskDefinition(TaskDefinitionKey),
-    /// A task.
     Task(TaskId),
-    /// A container instance.
     Instance(InstanceId),
-    /// A capacity provider.
+    /// A capacity provider, by name.
     CapacityProvider(String),
-    /// A gateway.
+    /// A gateway, by name.
     Gateway(String),
 }
 
-/// A setting of the account.
+/// A change to an ECS account setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountSetting {
-    /// Whose it is; `None` is the default of all.
+    /// The principal that the setting applies to. `None` means the account's default.
     pub principal: Option<String>,
-    /// Its name.
     pub name: String,
-    /// `None` takes it back.
+    /// The new value. `None` deletes the setting.
     pub value: Option<String>,
 }
 
 /// Tasks to protect from scale-in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskProtection {
-    /// The tasks.
     pub tasks: Vec<TaskId>,
-    /// Until when; `None` ends the protection.
+    /// The time at which the protection expires. `None` removes the protection.
     pub until: Option<Timestamp>,
 }
 
-/// What became of the last attempt to place tasks of a service.
+/// Records the result of the latest attempt to place a service's tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRefusal {
-    /// The service.
     pub key: ServiceKey,
-    /// The generation that the planner saw.
+    /// The service generation that the planner read.
     pub generation: Generation,
-    /// Why they found no place; `None` when they did.
+    /// The reasons why tasks could not be placed, or `None` if placement succeeded.
     pub refused: Option<Refused>,
 }
 
 /// Tasks to start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StartTasks {
-    /// For a service: which, and the generation that the planner saw.
+    /// For service tasks, the service and the generation that the planner read. `None` for standalone tasks.
     pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks, each with its instance. One that no longer fits is rejected alone, unless it has `scheduling.queue`: then it
-    /// waits, and so does one without an instance. At most
+    /// The tasks, each with its chosen instance. A task that does not fit any more is rejected individually. If it has
+    /// `scheduling.queue`, it is queued instead, as is such a task without an instance. At most
     /// [`crate::core::limits::TASKS_PER_COMMAND`].
     pub tasks: Vec<Task>,
 }
@@ -104,27 +95,26 @@ pub struct StartTasks {
 /// Tasks that should stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopTasks {
-    /// For a service: which, and the generation that the planner saw.
+    /// For a service planner's command, the service and the generation that the planner read.
     pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks. One that should stop already keeps its first reason.
+    /// The tasks to stop. A task that is already stopping keeps its first stop reason.
     pub tasks: Vec<TaskId>,
-    /// The kind of reason.
+    /// The `stopCode` to record.
     pub code: StopCode,
-    /// The reason.
+    /// The human-readable `stoppedReason` to record.
     pub reason: String,
 }
 
 /// Instances to set ACTIVE or DRAINING.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetInstanceStatus {
-    /// The instances.
     pub ids: Vec<InstanceId>,
     /// ACTIVE or DRAINING.
     pub status: InstanceStatus,
-    /// When what is left of services' tasks on DRAINING instances is stopped.
+    /// The time at which any remaining service tasks on the DRAINING instances are stopped. `None` means no deadline.
     #[serde(default)]
     pub deadline: Option<Timestamp>,
-    /// Whether tasks that no service wants are stopped then as well.
+    /// Whether standalone tasks are also stopped at the deadline.
     #[serde(default)]
     pub stop_standalone: bool,
 }
@@ -132,17 +122,16 @@ pub struct SetInstanceStatus {
 // === impl SetInstanceStatus ===
 
 impl SetInstanceStatus {
-    /// Sets a status, without a deadline for what is on the instances.
+    /// Creates a status change without a drain deadline.
     pub fn new(ids: Vec<InstanceId>, status: InstanceStatus) -> Self {
         Self { ids, status, deadline: None, stop_standalone: false }
     }
 }
 
-/// What an agent saw of one task.
+/// An agent's report on one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskReport {
-    /// The task.
     pub task: TaskId,
-    /// All of it.
+    /// The task's complete observed state, not a delta.
     pub observed: Observed,
 }

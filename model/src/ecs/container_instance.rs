@@ -1,6 +1,6 @@
 //! Container instances: hosts that run tasks.
 
-// The type of an address, which is in `core` because it does no IO.
+// `core::net` has the address type without any I/O.
 use core::net::Ipv4Addr;
 
 use berth_proto::ecs::v1 as pb;
@@ -14,85 +14,86 @@ use crate::ecs::attribute::{AVAILABILITY_ZONE, Attributes};
 use crate::ecs::instance_health::Health;
 use crate::ecs::resource::{Capacity, Requirements};
 
-/// A host and what is known of it.
+/// A container instance: the ECS record of a host.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ContainerInstance {
-    /// Chosen by its agent.
+    /// The id, which the instance's agent chooses.
     pub id: InstanceId,
-    /// The cluster it serves.
     pub cluster: ClusterName,
-    /// Intent: whether it may get tasks. Written by operators.
+    /// Desired state, set by operators: whether the instance may get tasks.
     pub status: InstanceStatus,
-    /// Observation: false from the moment the leader declared it lost until it is back. An instance that is merely
-    /// silent is still connected.
+    /// Observed state: `false` from the moment the leader declares the instance lost until it returns. An instance that
+    /// has only missed some heartbeats is still connected.
     pub connected: bool,
     /// When `connected` last changed.
     pub connected_at: Timestamp,
-    /// What its agent offered.
+    /// The resources that the agent registered.
     pub capacity: Capacity,
-    /// What its tasks hold; the sum of `held` over them, kept by `apply`.
+    /// The resources reserved by the instance's tasks: the sum of their `held`, maintained by `apply`.
     pub held: Requirements,
-    /// What its agent says of it.
+    /// The attributes that the agent registered.
     pub attributes: Attributes,
-    /// What operators say of it with PutAttributes; wins over the agent's.
+    /// The attributes that operators set with `PutAttributes`. They override the agent's.
     pub custom_attributes: Attributes,
-    /// Versions, host name (as ec2InstanceId), tags and the rest that is only echoed.
+    /// The versions, the host name (as `ec2InstanceId`), the tags and other fields that are returned as given.
     pub spec: Wire<pb::ContainerInstance>,
-    /// When it first registered.
+    /// The time of the instance's first registration.
     pub registered_at: Timestamp,
-    /// Revision at which what its agent should run last changed.
+    /// The state revision at which the agent's manifest, the set of tasks that it should run, last changed.
     pub manifest_generation: Revision,
-    /// Tasks on it whose last status is RUNNING.
+    /// The number of tasks on the instance whose last status is RUNNING.
     pub running_count: u32,
-    /// Tasks on it that are on their way to RUNNING.
+    /// The number of tasks on the instance that have not reached RUNNING yet.
     pub pending_count: u32,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub version: u64,
-    /// How it is drained, while it is DRAINING.
+    /// The drain's options and start time, while the instance is DRAINING.
     #[serde(default)]
     pub drain: Option<Drain>,
-    /// Where it is in the network of tasks, if its tasks can have addresses of their own.
+    /// The instance's settings in the task network. `None` if it cannot give tasks their own IP addresses.
     #[serde(default)]
     pub network: Option<network::Place>,
-    /// Where other hosts reach its host, if its agent says so.
+    /// The address at which other hosts reach this host, if its agent reports one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
-    /// Since when its agent has been away, having ended in order. Its tasks run on.
+    /// The time at which the agent shut down gracefully, if it has not returned since. The instance's tasks keep
+    /// running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_ended_at: Option<Timestamp>,
-    /// Observation: the state of its container runtime and its proxy.
+    /// Observed state: the health of the instance's container runtime and proxy.
     #[serde(default, skip_serializing_if = "Health::is_initial")]
     pub health: Health,
 }
 
-/// How an instance is drained.
+/// The options and starting point of an instance's drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// When it began.
+    /// The time at which the drain began.
     pub started_at: Timestamp,
-    /// When what is left of services' tasks is stopped, whatever their deployment configuration says.
+    /// The time at which any remaining service tasks are stopped, regardless of their deployment configuration. `None`
+    /// means no deadline.
     pub deadline: Option<Timestamp>,
-    /// Whether tasks that no service wants are stopped then as well.
+    /// Whether standalone tasks are also stopped at the deadline.
     pub stop_standalone: bool,
-    /// Tasks on it when it began.
+    /// The number of tasks on the instance when the drain began.
     pub tasks: u32,
 }
 
-/// Whether an instance may get tasks.
+/// The status of a container instance, which decides whether it may get tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum InstanceStatus {
-    /// It may.
+    /// The instance may get new tasks.
     Active,
-    /// It may not, and its service tasks move away.
+    /// The instance gets no new tasks, and its service tasks are replaced on other instances.
     Draining,
-    /// Deregistered.
+    /// The instance was deregistered.
     Inactive,
 }
 
 // === impl InstanceStatus ===
 
 impl InstanceStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "ACTIVE",
@@ -105,17 +106,17 @@ impl InstanceStatus {
 // === impl ContainerInstance ===
 
 impl ContainerInstance {
-    /// Whether its agent gives tasks addresses, but is too old to isolate VPCs.
+    /// Returns whether the instance's agent gives tasks IP addresses, but is too old to isolate VPCs.
     pub fn predates_vpcs(&self) -> bool {
         self.network.is_some() && !self.has_attribute(crate::ec2::network::VPC_CAPABILITY)
     }
 
-    /// Whether an attribute is there, from either writer.
+    /// Returns whether the agent or an operator has set this attribute.
     pub fn has_attribute(&self, name: &str) -> bool {
         self.custom_attributes.has(name) || self.attributes.has(name)
     }
 
-    /// The value of an attribute; an operator's wins.
+    /// Returns an attribute's value. An operator's custom attribute overrides the agent's.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         if self.custom_attributes.has(name) {
             self.custom_attributes.value(name)
@@ -124,17 +125,17 @@ impl ContainerInstance {
         }
     }
 
-    /// Its zone; empty when it has none.
+    /// Returns the instance's availability zone, or an empty string if it has none.
     pub fn zone(&self) -> &str {
         self.attribute(AVAILABILITY_ZONE).unwrap_or_default()
     }
 
-    /// Whether somebody there does what is asked: its agent neither ended nor was lost.
+    /// Returns whether the instance has a live agent: one that has neither shut down nor been declared lost.
     pub fn has_agent(&self) -> bool {
         self.connected && self.agent_ended_at.is_none()
     }
 
-    /// Whether the placer may use it.
+    /// Returns whether new tasks may be placed on the instance: it is ACTIVE, has a live agent and is not impaired.
     pub fn takes_tasks(&self) -> bool {
         self.status == InstanceStatus::Active && self.has_agent() && self.health.checks.impairment().is_none()
     }

@@ -1,8 +1,9 @@
-//! Managed daemons: one task on each host of some capacity providers.
+//! Managed daemons, which run one task on each host of selected capacity providers.
 //!
-//! A daemon is a DAEMON service under a reserved name (`ServiceName::of_daemon`). That service holds its tasks, tags,
-//! revisions and deployments, and these tables hold the rest. A daemon task definition is a task definition in a reserved
-//! family. Requests cannot spell either name, so the service and task definition operations never reach them.
+//! A daemon is a DAEMON service under a reserved name (`ServiceName::of_daemon`). That service holds the daemon's
+//! tasks, tags, revisions and deployments, and these tables hold the rest. A daemon task definition is a task
+//! definition in a reserved family. Neither name is valid in a request, so the service and task definition operations
+//! can never reach them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,34 +24,34 @@ use crate::ecs::task_definition::TaskDefinition;
 /// The managed daemons of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By the key of their service. An entry is removed together with its service.
+    /// The daemons, by the key of their service. An entry is removed together with its service.
     #[serde(default)]
     pub(crate) daemons: OrdMap<ServiceKey, Arc<Daemon>>,
 }
 
-/// What a daemon has in addition to its service.
+/// The state of a managed daemon that its underlying DAEMON service does not hold.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Daemon {
-    /// When it was last created, updated or deleted.
+    /// The time at which the daemon was last created, updated or deleted.
     pub updated_at: Timestamp,
-    /// A hash of the request that created it, to recognise a retry.
+    /// A hash of the request that created the daemon, used to recognise a retry.
     pub request_hash: String,
-    /// One for each revision of its service.
+    /// The daemon's settings for each revision of its service.
     pub revisions: OrdMap<DeploymentId, Arc<Settings>>,
 }
 
-/// The settings of a daemon revision that a service revision lacks.
+/// The settings of a daemon revision that are not stored in the underlying service revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// The names of the capacity providers.
     pub providers: Vec<String>,
-    /// Whether a host takes other tasks only while the daemon runs on it.
+    /// Whether a host accepts other tasks only while the daemon runs on it.
     pub is_critical: bool,
-    /// How the revision is deployed, with defaults filled in.
+    /// The revision's deployment configuration, with defaults filled in.
     pub configuration: Wire<pb::DaemonDeploymentConfiguration>,
 }
 
-/// A change of managed daemons.
+/// A change to the managed daemons of a region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Registers a daemon task definition.
@@ -59,7 +60,7 @@ pub enum Command {
     Create(Box<Service>, Daemon),
     /// Starts the deployment of a new revision.
     Update(Box<ServiceUpdate>, Settings),
-    /// Stops a daemon's tasks. The daemon is gone when they have stopped.
+    /// Stops a daemon's tasks. The daemon is deleted once they have stopped.
     Delete(ServiceKey),
 }
 
@@ -70,7 +71,7 @@ pub(crate) fn placement(spec: &pb::Service) -> PlacementRules {
     PlacementRules { constraints: constraints.collect(), strategy: Vec::new() }
 }
 
-/// Rolls a daemon's service back to a revision. Unlike with other services, that includes every setting except the tags.
+/// Rolls a daemon's service back to a revision. Unlike for other services, this restores every setting except the tags.
 pub(crate) fn restore(service: &mut Service, revision: &ServiceRevision) {
     let spec = pb::Service { tags: service.spec.tags.clone(), ..revision.spec.to_owned_message() };
     service.placement = placement(&spec);
@@ -105,7 +106,7 @@ impl Tables {
 // === impl Settings ===
 
 impl Settings {
-    /// How long a deployment waits after each batch of hosts.
+    /// Returns the time that a deployment waits after each batch of hosts.
     pub fn bake_time(&self) -> Duration {
         Duration::from_secs(60 * u64::from(self.configuration.bake_time_in_minutes().unsigned_abs()))
     }

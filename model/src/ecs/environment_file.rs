@@ -1,7 +1,8 @@
-//! Environment files: lines of `NAME=VALUE`, as the ECS agent reads them. No shell has a say.
+//! Parses environment files: lines of `NAME=VALUE`, read as the ECS agent reads them, without shell quoting or
+//! expansion.
 
-/// The variables of a file, in its order. What is no assignment is passed over, as the ECS agent does, and so is the mark
-/// that editors put before everything.
+/// Returns the variables of an environment file, in order. Lines that are not assignments are skipped, as the ECS agent
+/// does, and so is a leading byte order mark.
 pub fn parse(text: &str) -> Vec<(String, String)> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with('#'));

@@ -1,7 +1,8 @@
-//! Gateways: load balancers that make themselves. A service names a port, and what brings requests there is made and taken away with it. So are
-//! Express services, which name little more than an image.
+//! Gateways, which are automatically managed load balancers, and Express services, which need little more than an
+//! image.
 //!
-//! Everything a gateway makes is an ordinary load balancer, with listeners, rules and target groups that anybody can look at.
+//! A service names a port on a gateway, and the resources that route requests to it are created and deleted with the
+//! service. They are ordinary load balancers, listeners, rules and target groups, which are visible in the API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,123 +18,119 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::service::{Service, ServiceStatus};
 
-/// Everything of a region.
+/// The gateways, gateway routes and Express services of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    /// By name.
+    /// The gateways, by name.
     #[serde(default)]
     pub(crate) gateways: OrdMap<String, Arc<Gateway>>,
-    /// By service, and the name of the gateway.
+    /// The routes, by service and gateway name.
     #[serde(default)]
     pub(crate) routes: OrdMap<(ServiceKey, String), Arc<Route>>,
-    /// The services that were made as Express services.
+    /// The services that were created as Express services.
     #[serde(default)]
     pub(crate) express: OrdMap<ServiceKey, Express>,
 }
 
-/// A gateway.
+/// A gateway: an automatically managed load balancer that services share.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Gateway {
-    /// Unique in the region.
+    /// The name, unique in the region.
     pub name: String,
-    /// When it was made, and when it last changed.
     pub created_at: Timestamp,
-    /// See above.
     pub updated_at: Timestamp,
-    /// By which a repeated creation is known.
+    /// The client token of the creation request, used to recognise a retry.
     pub token: String,
-    /// What it is configured with, as it is shown; without names, times and status.
+    /// The gateway's configuration, as the API returns it. The message's names, times and status are left empty.
     pub spec: Wire<pb::Gateway>,
-    /// The clusters whose services may use it, and how that is.
+    /// The clusters that are associated with the gateway, and the state of each association.
     pub clusters: BTreeMap<ClusterName, Association>,
-    /// ARN of its load balancer, as long as a service uses it.
+    /// The ARN of the gateway's load balancer, which exists only while a service uses the gateway.
     pub balancer: Option<String>,
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// How a gateway and a cluster belong together.
+/// The state of the association between a gateway and a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Association {
-    /// Services may use it.
+    /// The cluster's services may use the gateway.
     Active,
-    /// Those that do may go on until they are updated.
+    /// The cluster is being disassociated. Services that already use the gateway may continue to until they are
+    /// updated.
     Leaving,
 }
 
-/// The way from a gateway to a service.
+/// A route from a gateway to a service, with the load balancer resources created for it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Route {
-    /// Stands in its ARN.
+    /// The id in the route's ARN.
     pub id: u64,
-    /// Name of the gateway.
+    /// The name of the gateway.
     pub gateway: String,
-    /// What the service asked for.
+    /// The gateway connector that the service requested.
     pub connector: Wire<pb::GatewayConnector>,
-    /// The host under which the service is reached, and no other.
+    /// The host name that routes to this service and no other.
     pub host: String,
-    /// Where people find it.
+    /// The URL at which clients reach the service.
     pub url: String,
-    /// Containers, target groups and rules, as a service has them that names them itself.
+    /// The container, target groups and listener rules, in the form of a service's own `loadBalancers` entry.
     pub balancer: Wire<pb::LoadBalancer>,
-    /// The certificate that was requested for it alone.
+    /// The ARN of the certificate that was requested only for this route, if any.
     pub certificate: Option<String>,
-    /// When it was made.
     pub created_at: Timestamp,
 }
 
-/// What only Express services have.
+/// The additional state of an Express service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Express {
-    /// Echoed.
+    /// The infrastructure role from the request. It is only stored and returned.
     pub infrastructure_role_arn: String,
-    /// When it last changed.
     pub updated_at: Timestamp,
 }
 
-/// A change of the tables.
+/// A change to gateways, their routes or Express services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Makes a gateway, or replaces it by its next generation.
+    /// Creates a gateway, or replaces it with its next generation.
     Put(Box<Gateway>),
-    /// Takes out one that no cluster uses.
+    /// Deletes the gateway with this name, unless a cluster is associated with it.
     Delete(String),
-    /// Makes the route of a service, or replaces it.
+    /// Creates or replaces a service's route.
     PutRoute(ServiceKey, Box<Route>),
-    /// Says that a service is an Express service.
+    /// Marks a service as an Express service.
     PutExpress(ServiceKey, Express),
 }
 
 // === impl Tables ===
 
 impl Tables {
-    /// Whether there is nothing.
+    /// Returns whether there are no gateways, routes or Express services.
     pub fn is_empty(&self) -> bool {
         self.gateways.is_empty() && self.routes.is_empty() && self.express.is_empty()
     }
 
-    /// Every gateway, by name.
+    /// Returns all gateways, ordered by name.
     pub fn gateways(&self) -> impl Iterator<Item = &Gateway> {
         self.gateways.values().map(AsRef::as_ref)
     }
 
-    /// A gateway by its name.
     pub fn gateway(&self, name: &str) -> Option<&Gateway> {
         self.gateways.get(name).map(AsRef::as_ref)
     }
 
-    /// Every route, with its service.
+    /// Returns every route, with the key of its service.
     pub fn routes(&self) -> impl Iterator<Item = (&ServiceKey, &Route)> {
         self.routes.iter().map(|((service, _), route)| (service, route.as_ref()))
     }
 
-    /// The routes of a service, by gateway.
+    /// Returns the routes of a service, ordered by gateway name.
     pub fn routes_of<'a>(&'a self, service: &'a ServiceKey) -> impl Iterator<Item = &'a Route> {
         let routes = self.routes.range((service.clone(), String::new())..);
         routes.take_while(move |((of, _), _)| of == service).map(|(_, route)| route.as_ref())
     }
 
-    /// What only an Express service has.
+    /// Returns a service's Express state, or `None` if it is not an Express service.
     pub fn express(&self, service: &ServiceKey) -> Option<&Express> {
         self.express.get(service)
     }
@@ -142,18 +139,17 @@ impl Tables {
 // === impl Gateway ===
 
 impl Gateway {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.gateway(format_args!("gateway/{}", self.name))
     }
 
-    /// How its load balancer is configured.
+    /// Returns the configuration of the gateway's Application Load Balancer.
     pub fn balancing(&self) -> pb::DescribeGatewayAlbConfiguration {
         let configuration = self.spec.configuration.as_ref();
         configuration.and_then(|configuration| configuration.host_shared_alb.clone()).unwrap_or_default()
     }
 
-    /// Whether clients speak TLS.
+    /// Returns whether clients connect to the gateway over HTTPS.
     pub fn is_secure(&self) -> bool {
         self.balancing().protocol() == pb::GatewayAlbProtocol::Https
     }
@@ -162,17 +158,16 @@ impl Gateway {
 // === impl Route ===
 
 impl Route {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         scope.gateway(format_args!("gateway-route/{}/{:016x}", self.gateway, self.id))
     }
 
-    /// Its two target groups.
+    /// Returns the ARNs of the route's primary and alternate target groups.
     pub fn groups(&self) -> [&str; 2] {
         [self.balancer.target_group_arn(), self.pair().alternate_target_group_arn()]
     }
 
-    /// Its rules: for everybody, and for tests.
+    /// Returns the ARNs of the route's production and test listener rules.
     pub fn rules(&self) -> [&str; 2] {
         [self.pair().production_listener_rule(), self.pair().test_listener_rule()]
     }
@@ -187,18 +182,18 @@ impl Route {
         self.balancer.advanced_configuration.as_ref().unwrap_or(NONE)
     }
 
-    /// Whether one of these is what it brings requests by.
+    /// Returns whether one of these load balancer entries uses this route's target group.
     pub fn is_among(&self, balancers: &[pb::LoadBalancer]) -> bool {
         balancers.iter().any(|one| one.target_group_arn() == self.balancer.target_group_arn())
     }
 
-    /// Whether the service still wants it.
+    /// Returns whether the service is active and its current configuration still uses this route.
     pub fn is_wanted(&self, service: &Service) -> bool {
         service.status == ServiceStatus::Active && self.is_among(&service.spec.load_balancers)
     }
 }
 
-/// The refusal to delete a gateway that clusters use.
+/// Returns the error for deleting a gateway that is associated with clusters.
 pub(crate) fn in_use(name: &str) -> ApiError {
     ApiError::invalid(format!("The gateway {name} is associated with clusters. Disassociate them first."))
 }

@@ -11,11 +11,11 @@ use crate::core::time::Timestamp;
 /// The stored health of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// The latest results.
+    /// The results of the latest health checks.
     pub checks: Checks,
-    /// When the result for the runtime last changed.
+    /// The time at which the container runtime's health last changed.
     pub runtime_changed_at: Option<Timestamp>,
-    /// When the result for the proxy last changed.
+    /// The time at which the proxy's health last changed.
     pub proxy_changed_at: Option<Timestamp>,
 }
 
@@ -24,20 +24,20 @@ pub struct Health {
 pub struct Checks {
     /// The container runtime does not respond, or cannot start containers.
     pub is_runtime_impaired: bool,
-    /// What is wrong with the proxy.
+    /// The proxy's fault, or `None` if it has none.
     pub proxy: Option<ProxyFault>,
 }
 
-/// What can be wrong with a proxy.
+/// A fault of a host's proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProxyFault {
-    /// The process exists and does not respond.
+    /// The proxy process is running but does not respond.
     Unresponsive,
-    /// The process has exited. The host still gets tasks, like any host without a proxy.
+    /// The proxy process has exited. The host still gets tasks, like any host without a proxy.
     Stopped,
 }
 
-/// The component that keeps an instance from getting new tasks.
+/// The unhealthy component that prevents an instance from getting new tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Impairment {
     /// The container runtime.
@@ -58,7 +58,7 @@ impl Health {
 // === impl Checks ===
 
 impl Checks {
-    /// Why the instance gets no new tasks, if so.
+    /// Returns the component that prevents the instance from getting new tasks, if any.
     pub fn impairment(self) -> Option<Impairment> {
         if self.is_runtime_impaired {
             return Some(Impairment::Runtime);
@@ -81,7 +81,7 @@ impl From<wire::HostHealth> for Checks {
 // === impl ProxyFault ===
 
 impl ProxyFault {
-    /// The message for operators.
+    /// Returns a description of the fault for operators.
     pub const fn message(self) -> &'static str {
         match self {
             Self::Unresponsive => "berth-proxy is not responding",
@@ -93,7 +93,7 @@ impl ProxyFault {
 // === impl Impairment ===
 
 impl Impairment {
-    /// The message for operators.
+    /// Returns a description of the impairment for operators.
     pub const fn message(self) -> &'static str {
         match self {
             Self::Runtime => "the container runtime is not responding",

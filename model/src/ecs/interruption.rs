@@ -1,7 +1,9 @@
-//! Instances whose owner wants back what tasks of FARGATE_SPOT have of them: at once, or outside the hours that he set.
+//! Spot interruptions: a host's owner reclaims the capacity used by FARGATE_SPOT tasks, either immediately or outside
+//! configured hours.
 //!
-//! Both are attributes, so they need no state of their own. While [`INTERRUPTED`] is there, no such task is placed; those that
-//! are there have [`NOTICE`], in which a service's successor comes first ([`crate::ecs::plan::interruption`]).
+//! Both the interruption and the hours are instance attributes, so they need no other state. While [`INTERRUPTED`] is
+//! set, no Spot task is placed on the instance. Its existing Spot tasks stop within [`NOTICE`], during which services
+//! start their replacements first ([`crate::ecs::plan::interruption`]).
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -12,51 +14,54 @@ use crate::ecs::capacity_provider::SPOT;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::task::Task;
 
-/// The attribute that says since when, in seconds since 1970, and whether the hours did it. Berth alone writes it.
+/// The attribute that marks an instance as interrupted. Its value is the start time in Unix seconds, with a suffix if
+/// the end of the Spot hours caused the interruption. Only Berth writes it.
 pub const INTERRUPTED: &str = "berth.interrupted";
-/// The attribute with the [`Hours`] at which an instance has room for such tasks.
+/// The attribute that holds the daily [`Hours`] during which an instance accepts Spot tasks.
 pub const HOURS: &str = "berth.spot-hours";
-/// How long a task may go on. Source: ECS developer guide, "Fargate Spot termination notices".
+/// How long a Spot task may keep running after an interruption begins. Source: ECS developer guide, "Fargate Spot
+/// termination notices".
 pub const NOTICE: Duration = Duration::from_secs(120);
-/// Why such a task stops. Source: as above.
+/// The stop reason of an interrupted Spot task. Source: ECS developer guide, "Fargate Spot termination notices".
 pub const REASON: &str = "Your Spot Task was interrupted.";
 
 const BY_HOURS: &str = " by its hours";
 const MINUTE_MS: i64 = 60_000;
 const DAY: i64 = 24 * 60;
 
-/// An interruption that holds.
+/// An active Spot interruption of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interruption {
-    /// When it began.
+    /// The time at which the interruption began.
     pub since: Timestamp,
-    /// It ends with the next hours; otherwise somebody ends it.
+    /// Whether the end of the Spot hours caused the interruption, so that it ends when they next begin. Otherwise an
+    /// operator must end it.
     pub by_hours: bool,
 }
 
-/// From one minute of the day to another, in UTC: `20:00-06:00`.
+/// A daily time window in UTC with minute precision, such as `20:00-06:00`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hours {
     from: i64,
     until: i64,
 }
 
-/// Why a text is no [`Hours`].
+/// An error in parsing [`Hours`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the hours must be two different times of day in UTC, such as 20:00-06:00")]
 pub struct NoHours;
 
-/// Whether a task has to leave: its instance is interrupted, and it is of those that this is about.
+/// Returns whether a task must leave its instance: it is a Spot task and the instance is interrupted.
 pub fn concerns(task: &Task, instance: &ContainerInstance) -> bool {
     instance.custom_attributes.has(INTERRUPTED) && is_interruptible(task)
 }
 
-/// Whether it is a task of FARGATE_SPOT.
+/// Returns whether a task was launched with the FARGATE_SPOT capacity provider.
 pub fn is_interruptible(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|spec| spec.capacity_provider_name() == SPOT)
 }
 
-/// The hours of an instance, if it has some that can be read.
+/// Returns an instance's Spot hours, or `None` if the attribute is missing or malformed.
 pub fn hours(instance: &ContainerInstance) -> Option<Hours> {
     instance.attribute(HOURS)?.parse().ok()
 }
@@ -64,7 +69,7 @@ pub fn hours(instance: &ContainerInstance) -> Option<Hours> {
 // === impl Interruption ===
 
 impl Interruption {
-    /// That of an instance, if there is one.
+    /// Returns an instance's active interruption, if it has one.
     pub fn of(instance: &ContainerInstance) -> Option<Self> {
         let value = instance.custom_attributes.value(INTERRUPTED)?;
         let (seconds, by_hours) = match value.strip_suffix(BY_HOURS) {
@@ -75,7 +80,7 @@ impl Interruption {
         Some(Self { since: Timestamp::from_unix_ms(seconds.saturating_mul(1000)), by_hours })
     }
 
-    /// What it is for its instance.
+    /// Encodes the interruption as the instance attribute [`INTERRUPTED`].
     pub fn attributes(self) -> Attributes {
         let suffix = if self.by_hours { BY_HOURS } else { "" };
         let value = format!("{}{suffix}", self.since.unix_ms().div_euclid(1000));
@@ -86,13 +91,13 @@ impl Interruption {
 // === impl Hours ===
 
 impl Hours {
-    /// Whether there is room at this time.
+    /// Returns whether `now` is within these hours.
     pub fn are_now(self, now: Timestamp) -> bool {
         let minute = now.unix_ms().div_euclid(MINUTE_MS);
         (minute - self.from).rem_euclid(DAY) < (self.until - self.from).rem_euclid(DAY)
     }
 
-    /// When they begin or end next.
+    /// Returns the next time at which these hours begin or end.
     pub fn next_change(self, now: Timestamp) -> Timestamp {
         let minute = now.unix_ms().div_euclid(MINUTE_MS);
         let after = |at: i64| (at - minute - 1).rem_euclid(DAY) + 1;
@@ -112,7 +117,7 @@ impl FromStr for Hours {
     }
 }
 
-/// The minute of the day that `HH:MM` is.
+/// Parses `HH:MM` into minutes since midnight.
 fn minute(text: &str) -> Option<i64> {
     let (hour, minute) = text.split_once(':')?;
     let number = |part: &str, below: i64| -> Option<i64> {

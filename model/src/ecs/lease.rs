@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-/// The attribute of instances that stop fenced tasks when their lease expires.
+/// The attribute of instances whose agent stops fenced (`atMostOne`) tasks when the host's lease expires.
 pub const CAPABILITY: &str = "berth.capability.fencing";
 
-/// How long a lease lasts: enough for a leader election or an agent restart.
+/// The duration of a host lease: long enough to outlast a leader election or an agent restart.
 pub const DURATION: Duration = Duration::from_secs(20);
 
 /// Time between the stop signal and SIGKILL after a lease has expired.
@@ -17,5 +17,5 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Allowance for clock differences between controllers, and for a busy host.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// How long after a host was declared lost its fenced tasks have certainly exited.
+/// The time after a host is declared lost by which its fenced (`atMostOne`) tasks have certainly exited.
 pub const FENCED_AFTER: Duration = DURATION.saturating_add(STOP_TIMEOUT).saturating_add(MARGIN);

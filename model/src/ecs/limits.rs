@@ -1,91 +1,98 @@
 //! The limits of ECS, and what happens when each is reached.
 
-/// Task sets of one service; one more is refused. Source: ECS quotas.
+/// The maximum number of task sets of one service; more are rejected. Source: ECS quotas.
 pub const TASK_SETS: usize = 100;
 
-/// Managed daemons of one cluster; one more is rejected. Every placement checks each of them on each host.
+/// The maximum number of managed daemons in one cluster; more are rejected. Every placement checks each daemon on each
+/// host.
 pub const DAEMONS_PER_CLUSTER: usize = 50;
 
-/// Alarms in a daemon's deployment configuration; more are rejected.
+/// The maximum number of alarms in a daemon's deployment configuration; more are rejected.
 pub const ALARMS_PER_DAEMON: usize = 100;
 
-/// Hooks of one service; more are refused.
+/// The maximum number of lifecycle hooks of one service; more are rejected.
 pub const HOOKS: usize = 20;
 
-/// Lines that a container which failed wrote last, and bytes of each; what is more is cut.
+/// The number of final log lines that are retained from a failed container.
 pub const LAST_LOG_LINES: usize = 10;
 
-/// See [`LAST_LOG_LINES`].
+/// The maximum size of each of the [`LAST_LOG_LINES`]; longer lines are truncated.
 pub const LAST_LOG_LINE_BYTES: usize = 256;
 
-/// Tasks that one service event lists by id; of more it gives the number.
+/// The maximum number of task ids that one service event lists; further tasks are only counted.
 pub const TASKS_PER_EVENT: usize = 20;
 
-/// Commands of one plan; the planner goes on in its next round.
+/// The maximum number of commands in one plan; the planner continues in its next round.
 pub const COMMANDS_PER_PLAN: usize = 200;
 
-/// Tasks on one instance; beyond it the placer takes another.
+/// The maximum number of tasks on one instance; beyond it, the placer chooses another instance.
 pub const TASKS_PER_INSTANCE: usize = 1_000;
 
-/// Custom attributes of one instance. Source: ECS quotas.
+/// The maximum number of custom attributes of one instance. Source: ECS quotas.
 pub const ATTRIBUTES_PER_INSTANCE: usize = 10;
 
-/// Placement strategies of one service or task; those after them are not asked. Source: ECS API, `placementStrategy`.
+/// The maximum number of placement strategies of one service or task; the placer ignores any beyond it. Source: ECS
+/// API, `placementStrategy`.
 pub const STRATEGIES: usize = 5;
 
-/// Kinds of refusals that are kept of tasks that found no place; rarer ones are left out.
+/// The maximum number of distinct reasons stored for tasks that could not be placed; the least frequent are dropped.
 pub const REFUSAL_GROUPS: usize = 20;
 
-/// Kinds of filters that a task remembers of its placement; rarer ones are left out.
+/// The maximum number of distinct reasons for excluding instances that a task's placement decision stores; the least
+/// frequent are dropped.
 pub const DECISION_FILTERS: usize = 5;
 
-/// Tasks of one cluster that wait in the queue; a call that would make it longer is refused.
+/// The maximum number of queued tasks in one cluster; a request that would exceed it is rejected.
 pub const QUEUED_TASKS: usize = 10_000;
 
-/// Tasks of the queue that one plan places; the next goes on.
+/// The maximum number of queued tasks that one plan places; the next plan continues.
 pub const PLACED_PER_PLAN: usize = 200;
 
-/// Bytes of a registered task definition; a longer one is refused. Source: ECS quotas, "Task definition size".
+/// The maximum size of a registered task definition; a larger one is rejected. Source: ECS quotas, "Task definition
+/// size".
 pub const DEFINITION_BYTES: usize = 65_536;
 
-/// Revisions that one DeleteTaskDefinitions names; a longer list is refused. Source: ECS API.
+/// The maximum number of revisions in one `DeleteTaskDefinitions` request; more are rejected. Source: ECS API.
 pub const DEFINITIONS_PER_DELETE: usize = 10;
 
-/// Names that one DescribeServices has; a longer list is refused. Source: ECS API.
+/// The maximum number of services in one `DescribeServices` request; more are rejected. Source: ECS API.
 pub const SERVICES_PER_DESCRIBE: usize = 10;
 
-/// Tasks that one RunTask starts, and instances that one StartTask names; more are refused. Source: ECS API.
+/// The maximum number of tasks in one `RunTask` request, and of instances in one `StartTask` request; more are
+/// rejected. Source: ECS API.
 pub const TASKS_PER_RUN: usize = 10;
 
-/// Tasks that one UpdateTaskProtection names; a longer list is refused. Source: ECS API.
+/// The maximum number of tasks in one `UpdateTaskProtection` request; more are rejected. Source: ECS API.
 pub const TASKS_PER_PROTECTION: usize = 10;
 
-/// Capacity providers of the account, and of one cluster; one more is refused. Source: ECS quotas.
+/// The maximum number of capacity providers of the account, and of one cluster; more are rejected. Source: ECS quotas.
 pub const CAPACITY_PROVIDERS: usize = 20;
 
-/// Instances that one UpdateContainerInstancesState names; a longer list is refused. Source: ECS API.
+/// The maximum number of instances in one `UpdateContainerInstancesState` request; more are rejected. Source: ECS API.
 pub const INSTANCES_PER_UPDATE: usize = 10;
 
-/// Attributes that one PutAttributes or DeleteAttributes names; a longer list is refused. Source: ECS API.
+/// The maximum number of attributes in one `PutAttributes` or `DeleteAttributes` request; more are rejected. Source:
+/// ECS API.
 pub const ATTRIBUTES_PER_CALL: usize = 10;
 
-/// Tasks that a service may want; more are refused. Source: ECS quotas, "Tasks per service".
+/// The maximum desired count of a service; a higher one is rejected. Source: ECS quotas, "Tasks per service".
 pub const TASKS_PER_SERVICE: u32 = 5_000;
 
-/// Services of one cluster; one more is refused. Source: ECS quotas.
+/// The maximum number of services in one cluster; more are rejected. Source: ECS quotas.
 pub const SERVICES_PER_CLUSTER: usize = 5_000;
 
-/// Clusters; one more is refused. Source: ECS quotas.
+/// The maximum number of clusters; more are rejected. Source: ECS quotas.
 pub const CLUSTERS: usize = 10_000;
 
-/// Characters of the overrides of a task; longer ones are refused. Source: ECS API, `RunTask.overrides`.
+/// The maximum encoded size of a task's overrides; larger ones are rejected. Source: ECS API, `RunTask.overrides`.
 pub const OVERRIDE_BYTES: usize = 8_192;
 
-/// Bytes of a line about a task in the history; whoever writes it cuts it.
+/// The maximum size of a message in a task's event history. The proposer must truncate a longer one, or the command is
+/// rejected.
 pub const TASK_NOTE_BYTES: usize = 1_024;
 
-/// Gateways of a region; one more is refused.
+/// The maximum number of gateways in a region; more are rejected.
 pub const GATEWAYS: usize = 100;
 
-/// Gateways of a cluster. Source: ECS API, `AssociateGatewayWithCluster`.
+/// The maximum number of gateways associated with one cluster. Source: ECS API, `AssociateGatewayWithCluster`.
 pub const GATEWAYS_PER_CLUSTER: usize = 5;

@@ -1,4 +1,4 @@
-//! What a service or a task asks of the placer.
+//! The placement constraints and strategies of a service or a task.
 
 use std::fmt;
 
@@ -10,59 +10,58 @@ pub mod refusal;
 
 pub use decision::{Decision, How};
 
-/// Constraints bind; strategies are best effort.
+/// The placement rules of a service or task. Constraints are mandatory, and strategies are best effort.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementRules {
-    /// All must hold.
+    /// The constraints, all of which an instance must satisfy.
     pub constraints: Vec<Constraint>,
-    /// Applied in order, each narrowing what the ones before it left; empty means ECS's default.
+    /// The strategies, applied in order: each one breaks the ties left by those before it. Empty means ECS's default.
     pub strategy: Vec<Strategy>,
 }
 
 /// A condition on the instance that gets a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Constraint {
-    /// Each task of the group on an instance of its own.
+    /// Each task of the group must run on a different instance.
     DistinctInstance,
-    /// The cluster query language holds for the instance.
+    /// The instance must match this expression of the cluster query language.
     MemberOf(String),
-    /// The instance is in the zone of one of these subnets.
+    /// The instance must be in the zone of one of these subnets.
     InSubnets(Vec<String>),
 }
 
-/// What to prefer among the instances on which a task fits.
+/// A placement strategy, which ranks the instances on which a task fits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
-    /// The fewest tasks of the group per value of a field.
+    /// Prefers the value of a field, such as the zone, that has the fewest tasks of the group.
     Spread(SpreadField),
-    /// The least left of a resource.
+    /// Prefers the instance with the least free amount of a resource.
     Binpack(PackField),
-    /// Any.
+    /// Chooses an instance at random.
     Random,
 }
 
-/// What tasks are spread over.
+/// The field that the `spread` strategy spreads tasks over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpreadField {
-    /// Instances; `instanceId` and `host` mean the same.
+    /// Spreads over instances. The API calls this field `instanceId` or `host`.
     Instance,
-    /// Values of an attribute, named without its `attribute:` prefix.
+    /// Spreads over the values of an attribute, named without its `attribute:` prefix.
     Attribute(String),
 }
 
-/// What binpack packs by.
+/// The resource that the `binpack` strategy packs by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PackField {
     /// CPU units.
     Cpu,
-    /// Memory.
     Memory,
 }
 
 // === impl Strategy ===
 
 impl fmt::Display for Strategy {
-    /// `TYPE:FIELD`, with ECS's words for both.
+    /// Formats the strategy as `TYPE:FIELD`, with ECS's names for both.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Spread(SpreadField::Instance) => formatter.write_str("spread:instanceId"),

@@ -27,7 +27,8 @@ pub mod service;
 // === impl Plan ===
 
 impl Plan {
-    /// Tells tasks to stop, whoever wants them.
+    /// Adds commands that stop these tasks, whether they are standalone or belong to services. The commands are grouped
+    /// by service.
     fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
         let mut by_service: BTreeMap<Option<ServiceKey>, Vec<TaskId>> = BTreeMap::new();
         for task in tasks {

@@ -1,49 +1,48 @@
-//! CPU, memory, disk, GPUs and host ports: what an instance offers, what a task needs, and the one function that says
-//! whether the one fits into the other.
+//! The resources (CPU, memory, disk, GPUs and host ports) that an instance offers and a task needs, and the check of
+//! whether a task fits.
 //!
-//! The placer, `apply` and the agent all ask [`fits`]; there is no second opinion.
+//! The placer, `apply` and the agent all call [`fits`], so they always agree.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Port numbers, kept sorted. One that several tasks hold is in it as often: it is free when the last lets go. That can
-/// be, because engines choose ports too and their reports may come in any order.
+/// A sorted multiset of port numbers. A port held by several tasks appears once per task, and is free only when the
+/// last one releases it. Duplicates can occur because container runtimes also choose ports, and their reports may
+/// arrive in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PortSet(Vec<u16>);
 
-/// What an instance offers to tasks.
+/// The resources that an instance offers to tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
-    /// 1024 units are one core.
+    /// CPU units; 1024 units are one core.
     pub cpu_units: u32,
-    /// Memory in MiB.
     pub memory_mib: u32,
-    /// TCP ports of the host that no task may have.
+    /// Host TCP ports that tasks may not use.
     pub reserved_tcp_ports: PortSet,
-    /// UDP ports of the host that no task may have.
+    /// Host UDP ports that tasks may not use.
     pub reserved_udp_ports: PortSet,
-    /// The ids of its GPUs.
     #[serde(default)]
     pub gpu_ids: Vec<String>,
-    /// Disk that tasks may fill, in MiB; none when the instance does not say, and then any task fits.
+    /// The disk space available to tasks, in MiB. `None` if the instance does not report it, in which case disk does
+    /// not limit placement.
     #[serde(default)]
     pub disk_mib: Option<u32>,
 }
 
-/// What a task needs, or what several tasks hold together.
+/// The resources that one task needs, or that several tasks hold in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requirements {
-    /// 1024 units are one core.
+    /// CPU units; 1024 units are one core.
     pub cpu_units: u32,
-    /// Memory in MiB.
     pub memory_mib: u32,
     /// TCP ports on the host.
     pub tcp_ports: PortSet,
     /// UDP ports on the host.
     pub udp_ports: PortSet,
-    /// GPUs.
+    /// The number of GPUs.
     #[serde(default)]
     pub gpus: u32,
     /// Ephemeral storage in MiB.
@@ -51,46 +50,46 @@ pub struct Requirements {
     pub disk_mib: u32,
 }
 
-/// Why a task does not fit, in what ECS calls resources.
+/// A resource that an instance lacks for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Shortage {
-    /// Too few CPU units left.
+    /// Not enough free CPU.
     Cpu {
-        /// Units the task needs.
+        /// The CPU units that the task needs.
         needed: u32,
-        /// Units that are left.
+        /// The CPU units that are free on the instance.
         free: u32,
     },
-    /// Too little memory left.
+    /// Not enough free memory.
     Memory {
-        /// MiB the task needs.
+        /// The memory that the task needs, in MiB.
         needed: u32,
-        /// MiB that are left.
+        /// The free memory on the instance, in MiB.
         free: u32,
     },
-    /// A TCP port is taken.
+    /// A required TCP host port is in use or reserved.
     TcpPort(u16),
-    /// A UDP port is taken.
+    /// A required UDP host port is in use or reserved.
     UdpPort(u16),
-    /// Too few GPUs left.
+    /// Not enough free GPUs.
     Gpu {
-        /// GPUs the task needs.
+        /// The number of GPUs that the task needs.
         needed: u32,
-        /// GPUs that are left.
+        /// The number of free GPUs on the instance.
         free: u32,
     },
-    /// Too little disk left.
+    /// Not enough free disk space.
     Disk {
-        /// MiB the task needs.
+        /// The disk space that the task needs, in MiB.
         needed: u32,
-        /// MiB that are left.
+        /// The free disk space on the instance, in MiB.
         free: u32,
     },
 }
 
-/// Says whether a task that needs `needed` fits on an instance that offers `capacity` and of which `held` is taken.
+/// Checks whether a task that needs `needed` fits on an instance with `capacity`, of which `held` is already in use.
 ///
-/// Returns every shortage, not just the first: an operator wants to know all that is in the way.
+/// Returns every shortage, not just the first, so that an operator can see all obstacles at once.
 pub fn fits(needed: &Requirements, capacity: &Capacity, held: &Requirements) -> Result<(), Vec<Shortage>> {
     let cpu_free = capacity.cpu_units.saturating_sub(held.cpu_units);
     let memory_free = capacity.memory_mib.saturating_sub(held.memory_mib);
@@ -130,27 +129,25 @@ pub fn fits(needed: &Requirements, capacity: &Capacity, held: &Requirements) -> 
 // === impl PortSet ===
 
 impl PortSet {
-    /// Whether no port is in it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many ports are in it.
+    /// Returns the number of ports, counting duplicates.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether this port is in it.
     pub fn contains(&self, port: u16) -> bool {
         self.0.binary_search(&port).is_ok()
     }
 
-    /// The ports in ascending order.
+    /// Iterates over the ports in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
         self.0.iter().copied()
     }
 
-    /// Adds a port unless it is there; says whether it was new.
+    /// Adds a port unless it is already present. Returns whether it was added.
     pub fn insert(&mut self, port: u16) -> bool {
         match self.0.binary_search(&port) {
             Ok(_) => false,
@@ -161,13 +158,13 @@ impl PortSet {
         }
     }
 
-    /// Adds a port once more.
+    /// Adds one occurrence of a port, even if it is already present.
     fn hold(&mut self, port: u16) {
         let at = self.0.partition_point(|held| *held < port);
         self.0.insert(at, port);
     }
 
-    /// Takes a port out once; says whether it was there.
+    /// Removes one occurrence of a port. Returns whether it was present.
     pub fn remove(&mut self, port: u16) -> bool {
         self.0.binary_search(&port).map(|at| self.0.remove(at)).is_ok()
     }
@@ -185,7 +182,7 @@ impl FromIterator<u16> for PortSet {
 // === impl Capacity ===
 
 impl Capacity {
-    /// How many GPUs it has.
+    /// Returns the number of GPUs on the instance.
     pub fn gpus(&self) -> u32 {
         u32::try_from(self.gpu_ids.len()).unwrap_or(u32::MAX)
     }
@@ -194,7 +191,7 @@ impl Capacity {
 // === impl Requirements ===
 
 impl Requirements {
-    /// Adds what one more task holds.
+    /// Adds the resources in `more` to this total.
     pub fn add(&mut self, more: &Self) {
         self.cpu_units = self.cpu_units.saturating_add(more.cpu_units);
         self.memory_mib = self.memory_mib.saturating_add(more.memory_mib);
@@ -208,7 +205,7 @@ impl Requirements {
         }
     }
 
-    /// Takes away what a task no longer holds.
+    /// Subtracts the resources in `less` from this total.
     pub fn subtract(&mut self, less: &Self) {
         self.cpu_units = self.cpu_units.saturating_sub(less.cpu_units);
         self.memory_mib = self.memory_mib.saturating_sub(less.memory_mib);
@@ -222,7 +219,7 @@ impl Requirements {
         }
     }
 
-    /// Whether nothing is needed.
+    /// Returns whether no resources at all are required.
     pub fn is_nothing(&self) -> bool {
         self.cpu_units == 0
             && self.memory_mib == 0

@@ -1,4 +1,4 @@
-//! Services and their deployments.
+//! The stored types of ECS services and their deployments.
 
 use std::time::Duration;
 
@@ -24,160 +24,156 @@ use rollout::{Records, TaskFailure};
 use settings::DeploymentSettings;
 use task_set::{Controller, TaskSet};
 
-/// A task that ran this long and then ended by itself is not part of a crash loop.
+/// The run time after which a task's exit does not count as part of a crash loop.
 pub const STABLE_RUN: Duration = Duration::from_secs(60);
 
-/// A crash this long after the last one is not part of the same loop, even if no task ran for a stable while in
-/// between. Longer than the longest sensible wait between two crashes.
+/// The gap between two crashes after which they do not count as the same crash loop, even if no task ran for
+/// `STABLE_RUN` in between. It is longer than any reasonable crash backoff.
 pub const CRASH_MEMORY: Duration = Duration::from_secs(1800);
 
-/// Keeps a number of tasks of one task definition running.
+/// An ECS service, which keeps a desired number of tasks of one task definition running.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Service {
-    /// Cluster and name.
+    /// The service's cluster and name.
     pub key: ServiceKey,
-    /// Counts up whenever what is wanted changes; a planner's command for an older one is rejected.
+    /// Incremented whenever the desired state changes. A planner's command for an older generation is rejected.
     pub generation: Generation,
-    /// Whether it is wanted at all.
     pub status: ServiceStatus,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Principal that made it.
+    /// The principal that created the service.
     pub created_by: String,
-    /// How many tasks are wanted.
     pub desired_count: u32,
-    /// What the tasks run; that of the primary deployment.
+    /// The task definition of the primary deployment.
     pub task_definition: TaskDefinitionKey,
-    /// How far below and above the desired count a deployment may go.
+    /// The limits on how far below and above the desired count a deployment may go.
     pub bounds: DeploymentBounds,
-    /// Where its tasks go.
+    /// The placement constraints and strategies for the service's tasks.
     pub placement: PlacementRules,
-    /// Deployments that still have something to do or are in force: the primary one first, then those being replaced,
-    /// newest first. Exactly one once everything is done.
+    /// The live deployments: the primary one first, then those being replaced, newest first. A steady service has
+    /// exactly one.
     pub deployments: Vec<Deployment>,
-    /// The newest events, oldest first; bounded by [`crate::core::limits::EVENTS_PER_SERVICE`].
+    /// The most recent service events, oldest first. Bounded by [`crate::core::limits::EVENTS_PER_SERVICE`].
     pub events: Vector<ServiceEvent>,
-    /// Why tasks of it found no place when they were tried last; `None` once they did or nothing waits.
+    /// Why the last placement attempt failed. `None` once all tasks are placed or none is waiting.
     #[serde(default)]
     pub refused: Option<Refused>,
-    /// Whether it has been announced that nothing is left to do. Cleared by whatever makes something to do.
+    /// Whether the service has been reported as being in a steady state. Cleared by any change that gives the planner
+    /// work.
     pub steady: bool,
-    /// The token it was created with, which makes a repeated creation harmless.
+    /// The idempotency token of the request that created the service.
     pub client_token: Option<String>,
-    /// Who deploys it.
+    /// The deployment controller type.
     #[serde(default)]
     pub controller: Controller,
-    /// Its task sets, if somebody else deploys it: the primary one first.
+    /// The task sets, with the primary one first. Used only with an external deployment controller.
     #[serde(default)]
     pub task_sets: Vec<TaskSet>,
-    /// How it is deployed.
+    /// The parsed deployment configuration.
     #[serde(default)]
     pub settings: DeploymentSettings,
-    /// Its revisions and service deployments.
+    /// The history of service revisions and service deployments.
     #[serde(default)]
     pub records: Records,
-    /// Network, load balancers, tags and the rest that is only echoed; counters, ARNs and lists of deployments and
-    /// events are empty in it.
+    /// The remaining settings in their API form, such as network configuration, load balancers and tags. Its counters,
+    /// ARNs, deployments and events are empty.
     pub spec: Wire<pb::Service>,
 }
 
-/// Whether a service is wanted.
+/// The lifecycle status of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceStatus {
-    /// It is.
+    /// The service has not been deleted.
     Active,
-    /// Deleted, its tasks stopping.
+    /// The service was deleted, and its tasks are stopping.
     Draining,
-    /// Deleted, and still describable.
+    /// The service was deleted, but can still be described.
     Inactive,
 }
 
-/// Percentages of the desired count.
+/// The minimum and maximum task counts during a deployment, as percentages of the desired count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentBounds {
-    /// Healthy tasks never fall below ceil(desired × this / 100) by the scheduler's doing.
+    /// The scheduler never takes the number of healthy tasks below ceil(desired count × this / 100).
     pub minimum_healthy_percent: u32,
-    /// RUNNING and PENDING tasks never exceed floor(desired × this / 100).
+    /// The number of RUNNING and PENDING tasks never exceeds floor(desired count × this / 100).
     pub maximum_percent: u32,
 }
 
-/// The rollout of one task definition.
+/// An ECS deployment: the rollout of one task definition in a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// Its id, which its tasks carry as `startedBy`.
+    /// The deployment's id, which its tasks carry as `startedBy`.
     pub id: DeploymentId,
-    /// Whether it is the one to reach.
+    /// Whether this is the primary deployment or one that is being replaced.
     pub status: DeploymentStatus,
-    /// What its tasks run.
     pub task_definition: TaskDefinitionKey,
-    /// How far it is.
+    /// The deployment's progress (`rolloutState` in the API).
     pub rollout: Rollout,
-    /// Why `rollout` is what it is.
+    /// The explanation of `rollout` (`rolloutStateReason` in the API).
     pub rollout_reason: String,
-    /// When it began.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// Consecutive tasks that failed to start; zero again once one runs.
+    /// The number of consecutive tasks that failed to start. Reset to zero when a task reaches RUNNING.
     pub failed_tasks: u32,
-    /// Consecutive rounds of tasks that stopped by themselves without having run for a stable while. Tasks that were
-    /// started before the last round's first crash belong to that round: a hundred that fail together are one failure.
+    /// The number of consecutive rounds of crashes, where a crash is a task that stopped on its own before running for
+    /// `STABLE_RUN`. Tasks started before the latest round's first crash belong to that round, so a hundred tasks that
+    /// fail together count once.
     pub crashes: u32,
-    /// When the first crash of the last round was seen. What replaces crashed tasks waits from then on for a time that
+    /// When the first crash of the latest round was seen. The backoff for replacement tasks starts at this time, and
     /// grows with `crashes`.
     pub last_crash_at: Option<Timestamp>,
-    /// What went wrong with it, and what follows from that.
+    /// The deployment's failures, and the resulting halt or backoff.
     #[serde(default)]
     pub trouble: Trouble,
 }
 
-/// What went wrong with a deployment, and what follows from that.
+/// A deployment's failures, and the resulting halt or backoff.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// It was given up: none of its tasks is started any more, and nothing is stopped for it.
+    /// Whether the deployment was abandoned: it starts no more tasks, and no tasks are stopped for it.
     #[serde(default)]
     pub halted: bool,
-    /// When the successors of failed tasks start, while they wait.
+    /// When the replacements of failed tasks will start. `None` unless a backoff is in effect.
     #[serde(default)]
     pub next_attempt_at: Option<Timestamp>,
-    /// The last task that failed.
+    /// The most recent task failure.
     #[serde(default)]
     pub last_failure: Option<TaskFailure>,
-    /// With a restart policy: how many tasks exited with 0.
+    /// The number of tasks that exited with 0. Counted only if the service has a restart policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_count: Option<u32>,
-    /// With a restart policy: how many tasks failed.
+    /// The number of tasks that failed. Counted only if the service has a restart policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_count: Option<u32>,
-    /// With a restart policy: how many of the failed tasks were not replaced.
+    /// The number of failed tasks that were not replaced. Counted only if the service has a restart policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned_count: Option<u32>,
 }
 
-/// Whether a deployment is the one to reach.
+/// Whether a deployment is the service's current one or is being replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeploymentStatus {
-    /// The one to reach.
+    /// The deployment that the service is converging on.
     Primary,
-    /// Being replaced.
+    /// An earlier deployment whose tasks are being replaced.
     Active,
 }
 
-/// How far a deployment is.
+/// The progress of a deployment (`rolloutState` in the ECS API).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rollout {
     /// Tasks are still to be started or replaced.
     InProgress,
-    /// Reached its desired count once.
+    /// The deployment has reached its desired count at least once.
     Completed,
-    /// Given up.
+    /// The deployment has failed, or cannot succeed at present.
     Failed,
 }
 
 // === impl ServiceStatus ===
 
 impl ServiceStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "ACTIVE",
@@ -190,7 +186,7 @@ impl ServiceStatus {
 // === impl Deployment ===
 
 impl Deployment {
-    /// One that is to be reached, and of which nothing has happened.
+    /// Creates a primary deployment that is in progress and has no failures.
     pub fn new(id: DeploymentId, task_definition: TaskDefinitionKey, now: Timestamp) -> Self {
         Self {
             id,
@@ -207,7 +203,7 @@ impl Deployment {
         }
     }
 
-    /// Counts a task that failed by itself: how long it ran, if it ran at all.
+    /// Records a task failure. `ran` is how long the task ran, or `None` if it never started.
     pub(crate) fn count_crash(&mut self, task_created_at: Timestamp, ran: Option<Duration>, now: Timestamp) {
         if ran.is_none() {
             self.failed_tasks = self.failed_tasks.saturating_add(1);
@@ -228,7 +224,7 @@ impl Deployment {
 // === impl DeploymentStatus ===
 
 impl DeploymentStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Primary => "PRIMARY",
@@ -240,19 +236,19 @@ impl DeploymentStatus {
 // === impl DeploymentBounds ===
 
 impl Default for DeploymentBounds {
-    /// ECS's defaults for REPLICA services.
+    /// Returns ECS's defaults for REPLICA services.
     fn default() -> Self {
         Self { minimum_healthy_percent: 100, maximum_percent: 200 }
     }
 }
 
 impl DeploymentBounds {
-    /// The fewest healthy tasks that the scheduler may leave.
+    /// Returns the minimum number of healthy tasks that the scheduler must keep.
     pub fn floor(self, desired_count: u32) -> u32 {
         share(desired_count, self.minimum_healthy_percent, u64::div_ceil)
     }
 
-    /// The most RUNNING and PENDING tasks that the scheduler may cause.
+    /// Returns the maximum number of RUNNING and PENDING tasks that the scheduler allows.
     pub fn ceiling(self, desired_count: u32) -> u32 {
         share(desired_count, self.maximum_percent, |product, hundred| product / hundred)
     }
@@ -265,28 +261,29 @@ fn share(count: u32, percent: u32, divide: fn(u64, u64) -> u64) -> u32 {
 // === impl Service ===
 
 impl Service {
-    /// The deployment to reach. Every service that is not INACTIVE has one.
+    /// Returns the PRIMARY deployment. Every service with the ECS deployment controller has one unless it is INACTIVE.
     pub fn primary(&self) -> Option<&Deployment> {
         self.deployments.iter().find(|deployment| deployment.status == DeploymentStatus::Primary)
     }
 
-    /// Whether it runs one task on every instance that matches, rather than a number of tasks.
+    /// Returns whether this is a DAEMON service, which runs one task on every matching instance instead of a desired
+    /// count.
     pub fn is_daemon(&self) -> bool {
         self.spec.scheduling_strategy() == pb::SchedulingStrategy::Daemon
     }
 
-    /// Whether its deployments are asked for at CodeDeploy.
+    /// Returns whether the service uses the CodeDeploy deployment controller.
     pub fn is_of_codedeploy(&self) -> bool {
         let controller = self.spec.deployment_controller.as_ref();
         controller.is_some_and(|controller| controller.r#type() == pb::DeploymentControllerType::CodeDeploy)
     }
 
-    /// Whether its running tasks move when they could be spread better.
+    /// Returns whether Availability Zone rebalancing is enabled, which moves running tasks to improve their spread.
     pub fn is_rebalanced(&self) -> bool {
         self.spec.availability_zone_rebalancing() == pb::AvailabilityZoneRebalancing::Enabled
     }
 
-    /// A deployment by id.
+    /// Returns the live deployment with this id.
     pub fn deployment(&self, id: DeploymentId) -> Option<&Deployment> {
         self.deployments.iter().find(|deployment| deployment.id == id)
     }
@@ -298,7 +295,7 @@ mod tests {
 
     #[test]
     fn rounds_the_floor_up_and_the_ceiling_down() {
-        // desired, minimum, maximum, floor, ceiling
+        // Columns: desired count, minimum percent, maximum percent, expected floor, expected ceiling.
         let rows = [
             (4, 50, 200, 2, 8),
             (3, 50, 150, 2, 4),

@@ -1,7 +1,7 @@
-//! Tasks: what is wanted of them and what was seen of them, kept apart because different writers own them.
+//! Tasks. A task's desired state and observed state are separate fields, because they have different writers.
 //!
-//! `desired` and `stop` are intent, written by planners and API calls. `observed` is written only by reports of the
-//! agent. Not having heard of a task is not the same as its being stopped.
+//! Planners and API calls write `desired` and `stop`. Only agent reports write `observed`. An unreachable task is not a
+//! stopped task.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -28,77 +28,73 @@ pub mod tags;
 
 pub use scheduling::{Queueing, Scheduling};
 
-/// One running of a task definition on one instance. It never moves: a replacement is another task.
+/// One run of a task definition on one container instance. A task never moves: its replacement is a new task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its id.
     pub id: TaskId,
-    /// Its cluster.
     pub cluster: ClusterName,
-    /// Where it runs; [`InstanceId::NOWHERE`] as long as it waits for a place.
+    /// The container instance that runs the task, or [`InstanceId::NOWHERE`] while the task waits for placement.
     pub instance: InstanceId,
-    /// What it runs.
     pub definition: TaskDefinitionKey,
-    /// Who wants it.
     pub owner: Owner,
-    /// `service:NAME`, `family:FAMILY` or what the caller of RunTask said; strategies and constraints count by it.
+    /// The task group: `service:NAME`, `family:FAMILY` or the value passed to RunTask. Placement strategies and
+    /// constraints count tasks by group.
     pub group: Arc<str>,
-    /// Deployment id for service tasks, else what the caller said.
+    /// The deployment id for a service task, otherwise the request's `startedBy`.
     pub started_by: Option<Arc<str>>,
-    /// What the caller changed of the definition.
+    /// The caller's overrides of the task definition.
     pub overrides: Option<Wire<pb::TaskOverride>>,
-    /// Its tags.
     pub tags: Vec<Tag>,
-    /// Members that are only echoed, when there are any.
+    /// Request fields that are only echoed in responses. `None` if there are no such fields.
     pub spec: Option<Wire<pb::Task>>,
-    /// W3C trace context of the call that asked for it.
+    /// The W3C trace context of the API call that requested the task.
     pub traceparent: Option<Arc<str>>,
-    /// When it was placed; of one that had to wait for a place, when it was asked for.
+    /// When the task was placed or, if it was queued, when it was requested.
     pub created_at: Timestamp,
-    /// What it needs, overrides included.
+    /// The resources that the task requires, including overrides.
     pub needs: Requirements,
-    /// What it holds of its instance now: `needs` at first, less as containers stop, nothing once it is STOPPED.
+    /// The resources that the task still reserves on its instance: `needs` at first, less as containers stop, and
+    /// nothing once the task is STOPPED.
     pub held: Requirements,
-    /// Intent: whether it should run.
+    /// Desired state: whether the task should run.
     pub desired: DesiredStatus,
-    /// Intent: why it should not.
+    /// Desired state: why a planner or an API call stopped the task.
     pub stop: Option<Stop>,
-    /// What its agent last reported.
+    /// The state that the task's agent last reported.
     pub observed: Observed,
-    /// What the placer was asked and what it chose besides the instance.
+    /// The placement inputs, and the placement decisions other than the instance.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// Counts up with every change.
+    /// Incremented on every change to the task.
     pub version: u64,
-    /// The digests that its containers' images have to have, by container: those of its service revision.
+    /// The required image digests by container name, taken from the task's service revision.
     #[serde(default)]
     pub images: Option<Arc<BTreeMap<String, String>>>,
-    /// When the planner found that it fails its health checks; forgotten once it passes them.
+    /// When the planner found the task failing its health checks. Cleared once the checks pass.
     #[serde(default)]
     pub unhealthy_at: Option<Timestamp>,
-    /// What it was asked to be in, when it has an address of its own.
+    /// The requested subnets and security groups, if the task has its own IP address.
     #[serde(default)]
     pub network: Option<Arc<Membership>>,
-    /// How it stands with the load balancers of its service, once proxies know it.
+    /// The task's target health in its service's load balancers. `None` until the proxies have reported on the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<Standing>,
 }
 
-/// Who wants a task.
+/// The owner of a task: a service, a direct API call or a deployment hook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
-    /// A service, for one of its deployments.
+    /// A service, which started the task for one of its deployments.
     Service {
-        /// The service, in the task's cluster.
+        /// The name of the service, which is in the task's cluster.
         name: ServiceName,
-        /// The deployment.
         deployment: DeploymentId,
     },
-    /// Whoever called RunTask or StartTask.
+    /// A caller of RunTask or StartTask.
     Standalone,
-    /// A service deployment that waits for it.
+    /// A lifecycle hook of a service deployment, which waits for the task to finish.
     Hook {
-        /// The service, in the task's cluster.
+        /// The name of the service, which is in the task's cluster.
         service: ServiceName,
     },
 }
@@ -106,203 +102,193 @@ pub enum Owner {
 /// Whether a task should run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DesiredStatus {
-    /// It should.
     Running,
-    /// It should not, ever again.
+    /// The task should stop. This is irreversible.
     Stopped,
 }
 
-/// Why a task stops or stopped.
+/// The reason why a task is stopping or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
-    /// The kind of reason.
     pub code: StopCode,
-    /// ECS's text.
+    /// The `stoppedReason` text, in ECS's wording.
     pub reason: Arc<str>,
-    /// When it was decided, or seen.
+    /// When the stop was decided or observed.
     pub at: Timestamp,
 }
 
-/// The kinds of reasons for which tasks stop. Source: ECS API, `Task.stopCode`.
+/// The category of a task's stop reason. Source: ECS API, `Task.stopCode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopCode {
-    /// It never ran.
+    /// The task never reached RUNNING.
     TaskFailedToStart,
-    /// A container without which it is nothing ended.
     EssentialContainerExited,
-    /// Somebody called StopTask.
+    /// A user called StopTask.
     UserInitiated,
-    /// Its service no longer wanted it.
+    /// The service scheduler stopped the task.
     ServiceSchedulerInitiated,
-    /// Its spot instance was taken back.
+    /// The task's Spot instance was reclaimed.
     SpotInterruption,
-    /// Its instance was taken away.
+    /// The task's instance was terminated or removed.
     TerminationNotice,
-    /// Its instance was found broken.
+    /// The task's instance was found to be unhealthy.
     InfrastructureHealth,
 }
 
-/// What an agent reported of a task.
+/// The state of a task as its agent reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
-    /// Counts up on the agent; a report that is not newer is dropped. 0 before the first.
+    /// The sequence number that the agent gave the report, or 0 before the first report. A report without a higher
+    /// number is dropped.
     pub report_version: u64,
-    /// How far it is. Only ever moves forward.
+    /// The task's lifecycle status, which only moves forward.
     pub last_status: TaskStatus,
-    /// Its containers; empty before the first report.
+    /// The task's containers. Empty before the first report.
     pub containers: Vec<ContainerObservation>,
-    /// The health of its essential containers together.
+    /// The combined health of the task's essential containers.
     pub health: Health,
-    /// When its first image pull began.
+    /// When the task's first image pull began.
     pub pull_started_at: Option<Timestamp>,
-    /// When its last image pull ended.
+    /// When the task's last image pull ended.
     pub pull_stopped_at: Option<Timestamp>,
-    /// When it became RUNNING.
+    /// When the task became RUNNING.
     pub started_at: Option<Timestamp>,
-    /// When it began to stop.
+    /// When the task began to stop.
     pub stopping_at: Option<Timestamp>,
-    /// When its last container ended.
+    /// When the task's last container exited.
     pub execution_stopped_at: Option<Timestamp>,
-    /// When it became STOPPED.
+    /// When the task became STOPPED.
     pub stopped_at: Option<Timestamp>,
-    /// Why it stopped, when the reason arose on the instance.
+    /// Why the task stopped, if the cause arose on the host.
     pub stop: Option<Stop>,
-    /// Its address, when it has one of its own.
+    /// The task's own IP address, if it has one.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
 }
 
-/// What an agent reported of a container.
+/// The state of a container as the agent reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerObservation {
-    /// Its name in the definition.
+    /// The container's name in the task definition.
     pub name: String,
-    /// The engine's id for it; empty before it is created.
+    /// The container's id in the container runtime. Empty until the container is created.
     pub runtime_id: String,
-    /// Digest of its image; empty when not known.
+    /// The digest of the container's image. Empty if unknown.
     pub image_digest: String,
-    /// How far it is.
     pub last_status: ContainerStatus,
-    /// Its exit code, once it ended.
+    /// `None` until the container has exited.
     pub exit_code: Option<i32>,
-    /// Why it failed; empty when it did not.
+    /// Why the container failed. Empty if it did not fail.
     pub reason: String,
-    /// Its ports on the host.
+    /// The container's ports that are published on the host.
     pub bindings: Vec<PortBinding>,
-    /// Its own health check's verdict.
+    /// The result of the container's own health check.
     pub health: Health,
-    /// What it wrote last, once it ended other than it should.
+    /// The container's last lines of output, if it exited abnormally.
     #[serde(default)]
     pub last_log_lines: Vec<String>,
 }
 
-/// A port of a container on its host.
+/// A mapping of a container port, or a range of ports, to the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortBinding {
-    /// Address it listens on.
+    /// The host address that the port is bound to.
     pub bind_ip: String,
-    /// Port in the container.
     pub container_port: u16,
-    /// Port on the host.
     pub host_port: u16,
-    /// Whether it is UDP rather than TCP.
+    /// Whether the protocol is UDP rather than TCP.
     pub udp: bool,
-    /// Ports that follow these two one by one, when it is a range; 0 for a single port.
+    /// For a port range, the number of consecutive ports after `container_port` and `host_port`. 0 for a single port.
     #[serde(default)]
     pub further: u16,
 }
 
-/// How far a task is. The order is the order of its life.
+/// The lifecycle status of a task. The variants are in lifecycle order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TaskStatus {
-    /// Work outside the agent comes first.
+    /// The task is waiting for preparations, such as its network address, before it can launch.
     Provisioning,
-    /// Its agent has not begun.
+    /// The agent has not started to launch the task.
     Pending,
-    /// Images, containers, network.
+    /// The agent is setting up the task's images, containers and network.
     Activating,
-    /// Every essential container runs.
+    /// Every essential container is running.
     Running,
-    /// Leaving discovery and load balancers.
+    /// The task is being removed from service discovery and load balancers.
     Deactivating,
-    /// Containers were asked to end.
+    /// The task's containers have been signalled to stop.
     Stopping,
-    /// Network and volumes are taken down.
+    /// The task's network and volumes are being torn down.
     Deprovisioning,
-    /// Over.
     Stopped,
 }
 
-/// How far a container is.
+/// The lifecycle status of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ContainerStatus {
-    /// Not running yet.
     Pending,
-    /// Running.
     Running,
-    /// Over.
     Stopped,
 }
 
-/// What health checks say.
+/// The health check status of a task or container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// Nothing yet, or there is no check.
+    /// There is no result yet, or no health check.
     #[default]
     Unknown,
-    /// Well.
     Healthy,
-    /// Not well.
     Unhealthy,
 }
 
 // === impl Task ===
 
 impl Task {
-    /// Whether it is over.
+    /// Returns whether the task's observed status is STOPPED.
     pub fn is_stopped(&self) -> bool {
         self.observed.last_status == TaskStatus::Stopped
     }
 
-    /// Whether it runs, and should.
+    /// Returns whether the task's desired and observed statuses are both RUNNING.
     pub fn is_running(&self) -> bool {
         self.desired == DesiredStatus::Running && self.observed.last_status == TaskStatus::Running
     }
 
-    /// Whether it should stop, and waits until nobody sends it requests any more.
+    /// Returns whether the task should stop, but must run until load balancers and service discovery send it no more
+    /// traffic.
     pub fn is_held(&self) -> bool {
         let is_known = matches!(self.standing, Some(Standing::Healthy | Standing::Unhealthy));
-        // The replacement of an exclusive task waits for it, so draining would only prolong the outage.
+        // An exclusive task must exit before its replacement starts, so draining would only prolong the outage.
         let drains = is_known && !self.scheduling.is_exclusive();
         self.desired == DesiredStatus::Stopped && drains && self.observed.last_status == TaskStatus::Running
     }
 
-    /// What its agent is told.
+    /// Returns the desired status to send to the agent. It stays RUNNING while the task's traffic drains.
     pub fn told(&self) -> DesiredStatus {
         if self.is_held() { DesiredStatus::Running } else { self.desired }
     }
 
-    /// Whether it is on its way to RUNNING, and should be.
+    /// Returns whether the task should run but has not reached RUNNING yet.
     pub fn is_pending(&self) -> bool {
         self.desired == DesiredStatus::Running && self.observed.last_status < TaskStatus::Running
     }
 
-    /// Whether it has an instance, or had one.
+    /// Returns whether the task has been assigned to an instance, even if it has since stopped.
     pub fn is_placed(&self) -> bool {
         self.instance != InstanceId::NOWHERE
     }
 
-    /// Whether it waits in the queue for a place.
+    /// Returns whether the task is waiting in the queue for placement.
     pub fn is_queued(&self) -> bool {
         !self.is_placed() && !self.is_stopped()
     }
 
-    /// Whether its agent still has to know of it.
+    /// Returns whether the task belongs in its agent's manifest, which it does until it is STOPPED.
     pub fn is_on_manifest(&self) -> bool {
         !self.is_stopped()
     }
 
-    /// The service that wants it.
+    /// Returns the service that owns the task, if any.
     pub fn service(&self) -> Option<ServiceKey> {
         match &self.owner {
             Owner::Service { name, .. } => {
@@ -312,7 +298,7 @@ impl Task {
         }
     }
 
-    /// The service of which a deployment waits for it.
+    /// For a lifecycle hook's task, returns the service whose deployment waits for the task.
     pub fn awaited_by(&self) -> Option<ServiceKey> {
         match &self.owner {
             Owner::Hook { service } => {
@@ -322,7 +308,7 @@ impl Task {
         }
     }
 
-    /// The deployment that wants it.
+    /// Returns the service deployment that owns the task, if any.
     pub fn deployment(&self) -> Option<DeploymentId> {
         match &self.owner {
             Owner::Service { deployment, .. } => Some(*deployment),
@@ -330,19 +316,21 @@ impl Task {
         }
     }
 
-    /// What is wanted of it, as ECS has it: once it is known why it ends, it is not to run any more.
+    /// Returns the `desiredStatus` that the API shows. As in ECS, it is STOPPED as soon as the task is observed to be
+    /// stopping.
     pub fn shown_desired(&self) -> DesiredStatus {
         let ends = self.observed.stop.is_some() || self.observed.last_status > TaskStatus::Running;
         if ends { DesiredStatus::Stopped } else { self.desired }
     }
 
-    /// Why it stops or stopped: what was decided wins over what was seen, because it came first.
+    /// Returns why the task is stopping or has stopped. A requested stop takes precedence over an observed one, because
+    /// it came first.
     pub fn stop_reason(&self) -> Option<&Stop> {
         self.stop.as_ref().or(self.observed.stop.as_ref())
     }
 
-    /// What it holds after this observation: everything until a container stops, then what the others need, and every
-    /// host port that the engine chose for it.
+    /// Returns the resources that the task reserves after the report `observed`: all of `needs` until a container
+    /// stops, then the share of the remaining containers. Host ports that the container runtime chose are included.
     pub fn held_after(&self, facts: &Facts, observed: &Observed) -> Requirements {
         if observed.last_status == TaskStatus::Stopped {
             return Requirements::default();
@@ -358,7 +346,8 @@ impl Task {
         if !some_are_left && !facts.containers.is_empty() {
             held = Requirements::default();
         } else if observed.containers.iter().any(|seen| seen.last_status == ContainerStatus::Stopped) {
-            // What the caller of RunTask changed is only in `needs`, so that is where the stopped ones' share goes from.
+            // RunTask overrides are only reflected in `needs`, so subtract the stopped containers' share from `needs`
+            // instead of recomputing the total from the definition.
             let (all, rest) =
                 (facts.requirements(), facts.requirements_of(|container| !stopped(&container.name)));
             held.cpu_units = held.cpu_units.saturating_sub(all.cpu_units.saturating_sub(rest.cpu_units));
@@ -380,7 +369,7 @@ impl Task {
 // === impl Observed ===
 
 impl Default for Observed {
-    /// Before the first report.
+    /// Returns the state of a task before its agent's first report.
     fn default() -> Self {
         Self {
             report_version: 0,
@@ -402,7 +391,7 @@ impl Default for Observed {
 // === impl TaskStatus ===
 
 impl TaskStatus {
-    /// Every status, in order.
+    /// All task statuses, in lifecycle order.
     pub const ALL: [Self; 8] = [
         Self::Provisioning,
         Self::Pending,
@@ -414,7 +403,7 @@ impl TaskStatus {
         Self::Stopped,
     ];
 
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Provisioning => "PROVISIONING",
@@ -428,7 +417,7 @@ impl TaskStatus {
         }
     }
 
-    /// The status that the API spells so.
+    /// Parses a status as the ECS API spells it.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.as_str() == text)
     }
@@ -437,7 +426,7 @@ impl TaskStatus {
 // === impl ContainerStatus ===
 
 impl ContainerStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "PENDING",
@@ -446,7 +435,7 @@ impl ContainerStatus {
         }
     }
 
-    /// The status that the API spells so.
+    /// Parses a status as the ECS API spells it.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Pending, Self::Running, Self::Stopped].into_iter().find(|status| status.as_str() == text)
     }
@@ -455,7 +444,7 @@ impl ContainerStatus {
 // === impl DesiredStatus ===
 
 impl DesiredStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "RUNNING",

@@ -1,4 +1,4 @@
-//! Task definitions: the message a client registered, and the facts planners need of it, computed once.
+//! Task definitions: the message that a client registered, and a precomputed summary of it for planners.
 
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -11,111 +11,109 @@ use crate::ecs::placement::Constraint;
 use crate::ecs::resource::{PortSet, Requirements};
 use crate::volume::Claim;
 
-/// One immutable revision of a family. Only its status changes.
+/// One revision of a task definition family. It is immutable except for its status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TaskDefinition {
-    /// Family and revision.
     pub key: TaskDefinitionKey,
-    /// Whether new tasks and services may use it.
+    /// Whether new tasks and services may use this revision.
     pub status: TaskDefinitionStatus,
-    /// What the client registered, defaults filled in as ECS echoes them; ARN, status and times are empty in it.
+    /// The definition as the client registered it, with the defaults that ECS echoes filled in. Its ARN, status and
+    /// timestamps are empty.
     pub definition: Wire<pb::TaskDefinition>,
-    /// What planners read of it.
+    /// The summary of the definition that planners read.
     pub facts: Facts,
     /// Tags, which the API returns beside the definition.
     pub tags: Vec<Tag>,
-    /// When it was registered.
     pub registered_at: Timestamp,
-    /// Principal that registered it.
+    /// The principal that registered this revision.
     pub registered_by: String,
-    /// When it became INACTIVE.
+    /// When the revision became INACTIVE.
     pub deregistered_at: Option<Timestamp>,
-    /// When its deletion was asked for.
+    /// When deletion of the revision was requested.
     pub delete_requested_at: Option<Timestamp>,
 }
 
-/// Whether a revision can be used.
+/// Whether a task definition revision can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskDefinitionStatus {
-    /// For new tasks and services.
+    /// New tasks and services may use the revision.
     Active,
-    /// Only by what uses it already.
+    /// Only existing tasks and services may continue to use the revision.
     Inactive,
-    /// Gone as soon as nothing uses it any more.
+    /// The revision is deleted as soon as no task or service uses it.
     DeleteInProgress,
 }
 
-/// What planners read of a task definition.
+/// The precomputed summary of a task definition that planners read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Facts {
-    /// `cpu` of the task, in units, when it is given for the task as a whole.
+    /// The task-level `cpu` in CPU units, if set.
     pub task_cpu_units: Option<u32>,
-    /// `memory` of the task, in MiB, when it is given for the task as a whole.
+    /// The task-level `memory` in MiB, if set.
     pub task_memory_mib: Option<u32>,
     /// The containers, in the order of the definition.
     pub containers: Vec<ContainerFacts>,
     /// Names of the attributes that an instance must have.
     pub required_attributes: Vec<String>,
-    /// The constraints of the definition itself.
+    /// The placement constraints in the task definition itself.
     pub constraints: Vec<Constraint>,
-    /// The architecture of processor that the images are for, as instances have it in their attributes.
+    /// The CPU architecture of the images, spelled as in the attributes of container instances.
     #[serde(default)]
     pub cpu_architecture: Option<String>,
     /// Ephemeral storage of the task as a whole, in MiB.
     #[serde(default)]
     pub disk_mib: u32,
-    /// The persistent volumes that it mounts.
+    /// The persistent volumes that the task mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Claim>,
 }
 
-/// The attribute of instances that can give a container its secrets as files.
+/// The attribute of instances that can provide secrets to containers as files.
 pub const SECRET_FILES: &str = "berth.capability.secret-files";
 
 /// The attribute of instances whose agent applies the `dockerOptions` of a container.
 pub const DOCKER_OPTIONS: &str = "berth.capability.docker-options";
 
-/// Whether a secret of a container is a file: its name is the path. In ECS a name is always that of a variable, which
-/// cannot have a slash in it.
+/// Returns whether a container secret is delivered as a file, in which case its name is the file's path. In ECS the
+/// name is always an environment variable, which cannot contain a slash.
 pub fn is_secret_file(name: &str) -> bool {
     name.starts_with('/')
 }
 
-/// What planners read of a container definition.
+/// The precomputed summary of a container definition that planners read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerFacts {
-    /// Unique within the definition.
+    /// The container's name, unique within the task definition.
     pub name: String,
-    /// Its end is the end of the task.
+    /// Whether the task stops when this container exits.
     pub essential: bool,
-    /// CPU units it reserves.
+    /// The CPU units that the container reserves.
     pub cpu_units: u32,
-    /// MiB it reserves: memoryReservation, else memory.
+    /// The memory that the container reserves: `memoryReservation` if set, otherwise `memory`.
     pub memory_mib: u32,
-    /// Host TCP ports it asks for by number.
+    /// The fixed host TCP ports that the container requires.
     pub tcp_ports: PortSet,
-    /// Host UDP ports it asks for by number.
+    /// The fixed host UDP ports that the container requires.
     pub udp_ports: PortSet,
-    /// Whether it has a health check.
+    /// Whether the container has a health check.
     pub health_check: bool,
-    /// How many GPUs it has to itself.
+    /// The number of GPUs that the container reserves exclusively.
     #[serde(default)]
     pub gpus: u32,
 }
 
-/// How far a family's counter has come.
+/// The revision counter of a task definition family.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FamilyCounter {
-    /// The family.
     pub family: Family,
-    /// The highest revision ever given out; never decreases, also after deletions.
+    /// The highest revision number ever assigned. It never decreases, even after deletions.
     pub last_revision: u32,
 }
 
 // === impl TaskDefinitionStatus ===
 
 impl TaskDefinitionStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "ACTIVE",
@@ -128,19 +126,19 @@ impl TaskDefinitionStatus {
 // === impl Facts ===
 
 impl Facts {
-    /// Whether a task's health follows from health checks: those of its essential containers. Source: ECS API,
-    /// `Task.healthStatus`.
+    /// Returns whether an essential container has a health check. Only those checks determine a task's health. Source:
+    /// ECS API, `Task.healthStatus`.
     pub fn has_health_check(&self) -> bool {
         self.containers.iter().any(|container| container.essential && container.health_check)
     }
 
-    /// What a task of this definition needs before any override.
+    /// Returns the resources that a task of this definition requires, without overrides.
     pub fn requirements(&self) -> Requirements {
         self.requirements_of(|_| true)
     }
 
-    /// What the containers for which `holds` is true need. Task-level cpu, memory and storage, where given, are held as long
-    /// as any container holds.
+    /// Returns the resources required by the containers for which `holds` returns true. Task-level CPU, memory and
+    /// storage, if set, count in full as long as any container matches.
     pub fn requirements_of(&self, mut holds: impl FnMut(&ContainerFacts) -> bool) -> Requirements {
         let mut sum = Requirements::default();
         let mut any = false;

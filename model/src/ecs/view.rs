@@ -18,12 +18,13 @@ pub mod task_count;
 // === impl State ===
 
 impl State {
-    /// Gateways, and what goes through them.
+    /// Returns the tables of gateways and of their routes to services.
     pub fn gateways(&self) -> &Tables {
         &self.gateways
     }
 
-    /// What a service was told of load balancers, without those that gateways make for it.
+    /// Returns the load balancers in `all` that the user configured on the service, leaving out those that a gateway
+    /// created for it.
     pub fn own_balancers(&self, key: &ServiceKey, all: &[pb::LoadBalancer]) -> Vec<pb::LoadBalancer> {
         let is_made = |one: &pb::LoadBalancer| {
             self.gateways.routes_of(key).any(|route| route.is_among(std::slice::from_ref(one)))
@@ -31,7 +32,7 @@ impl State {
         all.iter().filter(|one| !is_made(one)).cloned().collect()
     }
 
-    /// The ACTIVE gateways of a cluster, by name.
+    /// Returns the gateways whose association with a cluster is ACTIVE, ordered by name.
     pub fn gateways_of<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Gateway> {
         let is_used = |gateway: &&Gateway| gateway.clusters.get(cluster) == Some(&Association::Active);
         self.gateways.gateways().filter(is_used)

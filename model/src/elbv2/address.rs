@@ -1,4 +1,4 @@
-//! Addresses that load balancers have to themselves: out of which pool they come, and which proxy has each of them now.
+//! Virtual IPs of load balancers: the pool that they are allocated from, and the proxy that currently holds each one.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -9,51 +9,50 @@ use serde::{Deserialize, Serialize};
 use super::Tables;
 use crate::ec2::network::Block;
 
-/// The proxy that has an address.
+/// The proxy that holds a virtual IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Its id, which is another after each start.
+    /// The proxy's id, which changes each time the proxy starts.
     pub proxy: String,
-    /// The name of its host.
+    /// The name of the proxy's host.
     pub host: String,
 }
 
-/// The addresses that operators set aside for load balancers.
+/// The address blocks that operators reserve for the virtual IPs of load balancers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pool(Arc<[Block]>);
 
-/// Whom a load balancer is for.
+/// The clients that a load balancer serves, which determines the virtual IPs that it may get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Everybody.
+    /// Any client (an internet-facing load balancer).
     All,
-    /// Those inside.
+    /// Clients on the private network (an internal load balancer).
     Inside,
-    /// Programs of the same machine.
+    /// Processes on the same machine, through a loopback address.
     Machine,
 }
 
-/// Addresses that carriers and overlays use inside. Source: RFC 6598.
+/// The shared address space, which carriers and overlay networks use privately. Source: RFC 6598.
 const SHARED: Block = Block::around(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 // === impl Pool ===
 
 impl Pool {
-    /// The addresses of these blocks.
     pub fn new(blocks: Vec<Block>) -> Self {
         Self(blocks.into())
     }
 
-    /// Whether it has any for these people.
+    /// Returns whether the pool has an address block that `audience` can reach.
     pub fn has(&self, audience: Audience) -> bool {
         self.0.iter().any(|block| audience.may_reach(block.first()))
     }
 
-    /// The first that nobody has.
+    /// Returns the first address in the pool that `audience` can reach and that no load balancer uses.
     pub fn choose(&self, audience: Audience, tables: &Tables) -> Option<Ipv4Addr> {
         let taken: BTreeSet<Ipv4Addr> = tables.balancers().filter_map(|balancer| balancer.address).collect();
         let all = self.0.iter().flat_map(|block| block.addresses());
-        // Many networks keep the first and the last for themselves.
+        // Skip addresses that end in .0 or .255, which many networks reserve.
         let is_usual = |address: &Ipv4Addr| ![0, 255].contains(&address.octets()[3]);
         let fits = |address: &Ipv4Addr| audience.may_reach(*address) && !taken.contains(address);
         all.filter(is_usual).find(fits)
@@ -63,7 +62,7 @@ impl Pool {
 // === impl Audience ===
 
 impl Audience {
-    /// Whether an address is one at which they look for services.
+    /// Returns whether `address` is in a range that these clients use to reach services.
     fn may_reach(self, address: Ipv4Addr) -> bool {
         match self {
             Self::Machine => address.is_loopback(),
@@ -76,12 +75,13 @@ impl Audience {
 // === impl Tables ===
 
 impl Tables {
-    /// Who has an address.
+    /// Returns the proxy that holds a virtual IP.
     pub fn holder(&self, address: Ipv4Addr) -> Option<&Holder> {
         self.holders.get(&address)
     }
 
-    /// The addresses that one host at a time has to have. Each machine has the loopback ones itself.
+    /// Returns the virtual IPs that must be held by one host at a time. Loopback addresses are left out, because every
+    /// machine has them.
     pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
         let all = self.balancers().filter_map(|balancer| balancer.address);
         all.filter(|address| !address.is_loopback())

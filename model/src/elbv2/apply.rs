@@ -1,4 +1,4 @@
-//! Load balancers and target groups, and how tasks stand with them.
+//! Applies the commands that change load balancers, target groups and the load balancer status of tasks.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -12,14 +12,15 @@ use crate::elbv2::address::Holder;
 use crate::elbv2::health::{GroupHealth, HealthNote};
 use crate::elbv2::{Command, Listener, LoadBalancer, Standing, StandingNote, TargetGroup, in_use, shares};
 
-/// Earlier controllers let two load balancers take a port at once.
+/// The feature level from which `apply` rejects a port that another load balancer uses. Older controllers let two
+/// concurrent requests take the same port.
 const PORT_CHECK_LEVEL: u32 = 16;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     if context.state.vpcs().has_resources()
         && !matches!(command, Command::HoldAddresses(_) | Command::NoteHealth(_))
     {
-        // Agents know the subnets, the ports and the targets of load balancers.
+        // The VPC configuration that agents receive includes the subnets, ports and targets of load balancers.
         context.changed(Change::Vpc);
     }
     match command {
@@ -38,7 +39,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// What nobody needs any more is left out.
+/// Assigns virtual IPs to proxies, ignoring addresses that no load balancer uses any more.
 fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
     let tables = &mut context.state.elb;
     let wanted: BTreeSet<Ipv4Addr> = tables.addresses().collect();
@@ -49,7 +50,7 @@ fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
     if any { APPLIED } else { UNCHANGED }
 }
 
-/// Notes on target groups that were deleted meanwhile are ignored.
+/// Records the health checkers and verdicts of target groups, ignoring groups that were deleted in the meantime.
 fn note_health(context: &mut Context<'_>, notes: &[HealthNote]) -> Reply {
     let tables = &mut context.state.elb;
     let mut any = false;
@@ -74,19 +75,21 @@ fn note_health(context: &mut Context<'_>, notes: &[HealthNote]) -> Reply {
     if any { APPLIED } else { UNCHANGED }
 }
 
-/// Void unless its generation is the next. What it forwards to has to be there.
+/// Stores a load balancer. Rejects it unless its generation is the next one, and its target groups and certificates
+/// exist.
 fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     let tables = &context.state.elb;
     let current = tables.balancers.get(&balancer.name).map_or(0, |known| known.generation);
     if balancer.generation != current + 1 {
         return Err(Rejection::Stale { seen: balancer.generation.saturating_sub(1), current });
     }
-    // Two that were made at once chose the same.
+    // Two concurrent requests chose the same virtual IP.
     let has_it = |other: &LoadBalancer| other.name != balancer.name && other.address == balancer.address;
     if balancer.address.is_some() && tables.balancers().any(has_it) {
         return Err(Rejection::Stale { seen: current, current: current + 1 });
     }
-    // Concurrent requests both found the port free. The second is validated again.
+    // Two concurrent requests may both have found the port free. Rejecting the second as stale makes it go through
+    // validation again.
     let is_new = |port: &u16| tables.balancers.get(&balancer.name).is_none_or(|known| !known.has_port(*port));
     let is_taken = |port: u16| {
         let mut others = tables.balancers().filter(|other| other.name != balancer.name);
@@ -112,7 +115,8 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     APPLIED
 }
 
-/// Wakes the services of target groups that begin to get traffic: their tasks may be in the alternate group.
+/// Wakes the reconciler for the services whose target groups start to receive traffic, because their tasks may be in
+/// the alternate target group.
 fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
     fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
         let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(shares);
@@ -126,7 +130,7 @@ fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after
     }
 }
 
-/// Tells who follows security groups that others are in them now.
+/// Notifies the watchers of these security groups that their membership changed.
 fn note_members(context: &mut Context<'_>, groups: &[String]) {
     for group in groups {
         context.changed(Change::SecurityGroup(group.clone()));
@@ -141,7 +145,7 @@ fn create_group(context: &mut Context<'_>, group: &TargetGroup) -> Reply {
     APPLIED
 }
 
-/// Void unless its generation is the next of the same group.
+/// Replaces a target group. Rejects it unless the stored group has the same id and the previous generation.
 fn put_group(context: &mut Context<'_>, group: &TargetGroup) -> Reply {
     let known = context.state.elb.groups.get(&group.name).filter(|known| known.id == group.id);
     let current = known.ok_or_else(|| gone("target group", &group.name))?.generation;
@@ -167,7 +171,8 @@ pub(crate) fn note(context: &mut Context<'_>, notes: &[StandingNote]) -> Reply {
     let mut any = false;
     for note in notes {
         let known = context.state.tasks.get_mut(&note.task);
-        // What was seen before the task was to stop, and comes after, must not hold it again.
+        // Ignore an update that does not match the task's desired status. A health verdict from before the stop request
+        // may arrive late, and must not undo the task's release.
         let is_late =
             |task: &Task| (note.standing == Standing::Released) != (task.desired == DesiredStatus::Stopped);
         let is_news = |task: &Task| !task.is_stopped() && task.standing != Some(note.standing);

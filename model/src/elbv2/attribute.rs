@@ -1,7 +1,7 @@
-//! Attributes of load balancers, listeners and target groups: which there are, what each is by itself, and what it may become.
+//! The attributes of load balancers, listeners and target groups: their keys, defaults and allowed values.
 //!
-//! An attribute that Berth does not implement is stored without effect if it only tunes AWS's infrastructure. If it promises logs,
-//! headers or protection, only its default is accepted.
+//! An attribute that Berth does not implement is stored without effect if it only tunes AWS's infrastructure. If it
+//! promises logs, headers or protection, only its default is accepted.
 
 use std::collections::BTreeMap;
 
@@ -9,108 +9,110 @@ use berth_proto::elb::v2 as pb;
 
 use crate::core::error::{ApiError, Exception};
 
-/// What has attributes.
+/// A kind of load balancing resource. Each kind has its own set of attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// An application load balancer.
+    /// An Application Load Balancer.
     Balancer,
-    /// A listener for HTTP.
+    /// An HTTP or HTTPS listener.
     Listener,
-    /// A target group for HTTP.
+    /// An HTTP or HTTPS target group.
     Group,
-    /// A network load balancer.
+    /// A Network Load Balancer.
     NetworkBalancer,
-    /// A listener for connections.
+    /// A TCP, TLS or TCP_UDP listener.
     NetworkListener,
-    /// A target group for connections.
+    /// A TCP or TLS target group.
     NetworkGroup,
-    /// A listener for datagrams alone.
+    /// A UDP listener.
     DatagramListener,
-    /// A target group for datagrams, and maybe for connections as well.
+    /// A UDP or TCP_UDP target group.
     DatagramGroup,
 }
 
-/// The attributes of a thing, those included that were not set.
+/// The attributes of one resource, with defaults for those that were not set.
 #[derive(Clone, Copy, Debug)]
 pub struct Attributes<'a> {
     kind: Kind,
     set: &'a BTreeMap<String, String>,
 }
 
-/// An attribute: its name, what it is by itself, and what it may become.
+/// The definition of an attribute: its key, its default, and its allowed values.
 struct Attribute(&'static str, &'static str, Allowed);
 
 enum Allowed {
-    /// Nothing else.
+    /// Only the default is allowed.
     Nothing,
     Flag,
     OneOf(&'static [&'static str]),
-    /// A number of this range, or what it is by itself.
+    /// A number in this inclusive range, or the default.
     Number(u32, u32),
-    /// The same, or `off`.
+    /// A number in this inclusive range, the default, or `off`.
     NumberOrOff(u32, u32),
-    /// At most so many printable characters.
+    /// Printable text of at most this many characters.
     Text(usize),
 }
 use Allowed::{Flag, Nothing, Number, NumberOrOff, OneOf, Text};
 
-/// Whether a load balancer can be deleted.
+/// The attribute that protects a load balancer from deletion.
 pub const PROTECTED: &str = "deletion_protection.enabled";
-/// Whether requests are written down.
+/// The attribute that enables access logs.
 pub const ACCESS_LOGS: &str = "access_logs.s3.enabled";
-/// In which log group.
+/// The attribute that names the log group for access logs. On AWS it names an S3 bucket.
 pub const ACCESS_LOG_GROUP: &str = "access_logs.s3.bucket";
-/// What the names of the streams begin with.
+/// The attribute that sets the name prefix of access log streams.
 pub const ACCESS_LOG_PREFIX: &str = "access_logs.s3.prefix";
-/// How long a connection or an answer may be silent.
+/// The attribute that sets how long a connection or a response may be idle.
 pub const IDLE_TIMEOUT: &str = "idle_timeout.timeout_seconds";
-/// How old a client's connection may become.
+/// The attribute that sets the maximum age of a client connection.
 pub const CLIENT_KEEP_ALIVE: &str = "client_keep_alive.seconds";
-/// Whether clients may speak HTTP/2, which they do over TLS alone.
+/// The attribute that lets clients use HTTP/2, which is only available over TLS.
 pub const HTTP2: &str = "routing.http2.enabled";
-/// Whether headers with odd names are left out.
+/// The attribute that drops request headers with invalid names.
 pub const DROP_INVALID: &str = "routing.http.drop_invalid_header_fields.enabled";
-/// Whether the host goes to targets as it came.
+/// The attribute that forwards the `Host` header to targets unchanged.
 pub const KEEP_HOST: &str = "routing.http.preserve_host_header.enabled";
-/// Whether targets are told the port of the client.
+/// The attribute that adds the client's port to `X-Forwarded-For`.
 pub const CLIENT_PORT: &str = "routing.http.xff_client_port.enabled";
-/// What becomes of `X-Forwarded-For`.
+/// The attribute that selects whether `X-Forwarded-For` is appended to, preserved or removed.
 pub const FORWARDED_FOR: &str = "routing.http.xff_header_processing.mode";
-/// How ambiguous requests are treated. The proxy always rejects them, also with `monitor`.
+/// The attribute that selects how ambiguous HTTP requests are treated. The proxy always rejects them, even with
+/// `monitor`.
 pub const DESYNC: &str = "routing.http.desync_mitigation_mode";
-/// Whether answers say what made them.
+/// The attribute that adds a `Server` header to responses.
 pub const SERVER: &str = "routing.http.response.server.enabled";
-/// How long a target that leaves may go on with its requests.
+/// The attribute that sets how long a deregistered target has to finish its requests.
 pub const DEREGISTRATION_DELAY: &str = "deregistration_delay.timeout_seconds";
-/// Whether clients stay with their target.
+/// The attribute that enables sticky sessions, which route a client to the same target every time.
 pub const STICKY: &str = "stickiness.enabled";
-/// By whose cookie.
+/// The attribute that selects the type of stickiness, such as the load balancer's cookie or the application's.
 pub const STICKY_TYPE: &str = "stickiness.type";
-/// For how long, by the cookie of the load balancer.
+/// The attribute that sets how long stickiness lasts with the load balancer's cookie.
 pub const STICKY_S: &str = "stickiness.lb_cookie.duration_seconds";
-/// For how long, by that of the application.
+/// The attribute that sets how long stickiness lasts with the application's cookie.
 pub const STICKY_APP_S: &str = "stickiness.app_cookie.duration_seconds";
-/// The cookie of the application.
+/// The attribute that names the application's cookie for sticky sessions.
 pub const STICKY_COOKIE: &str = "stickiness.app_cookie.cookie_name";
-/// How long a new target takes to get its share.
+/// The attribute that sets how long a new target takes to ramp up to its full share of traffic.
 pub const SLOW_START: &str = "slow_start.duration_seconds";
-/// How a target is chosen.
+/// The attribute that selects the algorithm for choosing a target.
 pub const ALGORITHM: &str = "load_balancing.algorithm.type";
-/// With how many healthy targets only those get requests.
+/// The attribute that sets the minimum number of healthy targets. Below it, unhealthy targets also receive requests.
 pub const LEAST_HEALTHY: &str = "target_group_health.unhealthy_state_routing.minimum_healthy_targets.count";
-/// The same, of a hundred.
+/// The attribute that sets the minimum percentage of healthy targets. Below it, unhealthy targets also receive
+/// requests.
 pub const LEAST_HEALTHY_PERCENT: &str =
     "target_group_health.unhealthy_state_routing.minimum_healthy_targets.percentage";
 
-/// How long a connection may be silent that is passed on as it is.
+/// The attribute that sets how long a forwarded TCP connection may be idle.
 pub const TCP_IDLE_TIMEOUT: &str = "tcp.idle_timeout.seconds";
-/// Whether targets of connections are told whose they are.
+/// The attribute that sends the client's address to TCP targets with PROXY protocol v2.
 pub const PROXY_PROTOCOL: &str = "proxy_protocol_v2.enabled";
 
-/// What stands around the name of a header that answers get.
+/// The prefix and suffix around the header name in the key of an attribute that adds a response header.
 const HEADER: (&str, &str) = ("routing.http.response.", ".header_value");
 
-/// Source: ELB API, `LoadBalancerAttribute.Key`.
+/// The attributes of an Application Load Balancer. Source: ELB API, `LoadBalancerAttribute.Key`.
 const BALANCER: &[Attribute] = &[
     Attribute(PROTECTED, "false", Flag),
     Attribute("load_balancing.cross_zone.enabled", "true", Nothing),
@@ -137,7 +139,7 @@ const BALANCER: &[Attribute] = &[
     Attribute("waf.fail_open.enabled", "false", Flag),
 ];
 
-/// Source: ELB API, `ListenerAttribute.Key`.
+/// The attributes of an HTTP or HTTPS listener. Source: ELB API, `ListenerAttribute.Key`.
 const LISTENER: &[Attribute] = &[
     Attribute(SERVER, "true", Flag),
     Attribute("routing.http.response.strict_transport_security.header_value", "", Text(VALUE)),
@@ -150,7 +152,7 @@ const LISTENER: &[Attribute] = &[
     Attribute("routing.http.response.content_security_policy.header_value", "", Text(VALUE)),
     Attribute("routing.http.response.x_content_type_options.header_value", "", Text(VALUE)),
     Attribute("routing.http.response.x_frame_options.header_value", "", Text(VALUE)),
-    // Names for request headers that Berth never adds.
+    // These attributes rename request headers that Berth never adds, so they have no effect.
     Attribute("routing.http.request.x_amzn_mtls_clientcert.header_name", "", Text(VALUE)),
     Attribute("routing.http.request.x_amzn_mtls_clientcert_issuer.header_name", "", Text(VALUE)),
     Attribute("routing.http.request.x_amzn_mtls_clientcert_leaf.header_name", "", Text(VALUE)),
@@ -161,7 +163,7 @@ const LISTENER: &[Attribute] = &[
     Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(VALUE)),
 ];
 
-/// Source: ELB API, `TargetGroupAttribute.Key`.
+/// The attributes of an HTTP or HTTPS target group. Source: ELB API, `TargetGroupAttribute.Key`.
 const GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
     Attribute(STICKY, "false", Flag),
@@ -180,10 +182,10 @@ const GROUP: &[Attribute] = &[
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
-/// Source: ELB API, `LoadBalancerAttribute.Key`.
+/// The attributes of a Network Load Balancer. Source: ELB API, `LoadBalancerAttribute.Key`.
 const NETWORK_BALANCER: &[Attribute] = &[
     Attribute(PROTECTED, "false", Flag),
-    // Connections go to all zones, whatever it says.
+    // Connections are balanced across all zones, regardless of this attribute.
     Attribute("load_balancing.cross_zone.enabled", "true", Flag),
     Attribute("access_logs.s3.enabled", "false", Nothing),
     Attribute("access_logs.s3.bucket", "", Text(LOG_NAME)),
@@ -194,16 +196,17 @@ const NETWORK_BALANCER: &[Attribute] = &[
     Attribute("secondary_ips.auto_assigned.per_subnet", "0", Number(0, 7)),
 ];
 
-/// Source: ELB API, `ListenerAttribute.Key`.
+/// The attributes of a TCP, TLS or TCP_UDP listener. Source: ELB API, `ListenerAttribute.Key`.
 const NETWORK_LISTENER: &[Attribute] = &[Attribute(TCP_IDLE_TIMEOUT, "350", Number(60, 6_000))];
 
-/// Source: ELB API, `TargetGroupAttribute.Key`.
+/// The attributes of a TCP or TLS target group. Source: ELB API, `TargetGroupAttribute.Key`.
 const NETWORK_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
     Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
     Attribute(STICKY, "false", Flag),
     Attribute(STICKY_TYPE, "source_ip", Nothing),
-    // Targets see the proxy, and are told of the client where that is wanted.
+    // Targets always see the proxy's address. They learn the client's address only through the PROXY protocol, if it is
+    // enabled.
     Attribute("preserve_client_ip.enabled", "false", Flag),
     Attribute(PROXY_PROTOCOL, "false", Flag),
     Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
@@ -215,7 +218,8 @@ const NETWORK_GROUP: &[Attribute] = &[
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
-/// The same. Datagrams have nothing around them in which a target could be told of its client.
+/// The attributes of a UDP or TCP_UDP target group. They match [`NETWORK_GROUP`], except that the PROXY protocol cannot
+/// be enabled: forwarded datagrams have no header that could carry the client's address.
 const DATAGRAM_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
     Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
@@ -232,13 +236,13 @@ const DATAGRAM_GROUP: &[Attribute] = &[
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
 
-/// Characters of the value of a header.
+/// The maximum length of a header value.
 const VALUE: usize = 1_024;
-/// Characters of the name of a log group, and of what a stream's name begins with.
+/// The maximum length of a log group name or a log stream prefix.
 const LOG_NAME: usize = 256;
-/// Characters of the name of a cookie.
+/// The maximum length of a cookie name.
 const COOKIE: usize = 64;
-/// How cookies of the load balancer begin.
+/// The name prefix that is reserved for the load balancer's own cookies.
 const OWN_COOKIES: &str = "AWSALB";
 const RANDOM: &str = "weighted_random";
 const ROUTING_POLICIES: &[&str] =
@@ -255,13 +259,13 @@ impl Kind {
             Self::NetworkBalancer => NETWORK_BALANCER,
             Self::NetworkListener => NETWORK_LISTENER,
             Self::NetworkGroup => NETWORK_GROUP,
-            // Source: ELB user guide, "Listener attributes": there are none for UDP.
+            // UDP listeners have no attributes. Source: ELB user guide, "Listener attributes".
             Self::DatagramListener => &[],
             Self::DatagramGroup => DATAGRAM_GROUP,
         }
     }
 
-    /// As errors call it. Clients look for the words.
+    /// Returns the name of the resource kind in error messages. Clients match on this exact wording.
     const fn name(self) -> &'static str {
         match self {
             Self::Balancer | Self::NetworkBalancer => "Load balancer",
@@ -274,7 +278,8 @@ impl Kind {
         self.all().iter().find(|Attribute(name, ..)| *name == key)
     }
 
-    /// What is set once these are set as well.
+    /// Validates the `given` attributes and merges them into `before`. Attributes that are set to their default are
+    /// left out of the result.
     pub fn set(
         self,
         before: &BTreeMap<String, String>,
@@ -309,7 +314,7 @@ impl Kind {
 // === impl Allowed ===
 
 impl Allowed {
-    /// Whether it may be this; else what it may be beside its default.
+    /// Checks that `value` is allowed. The error describes the values that are allowed besides the default.
     fn check(&self, value: &str) -> Result<(), String> {
         let (is_allowed, expected) = match self {
             Nothing => (false, "; other values are not supported yet".to_owned()),
@@ -333,7 +338,8 @@ impl Allowed {
     }
 }
 
-/// Refuses what does not go together. Source: ELB user guide, "Edit target group attributes".
+/// Rejects incompatible combinations of target group attributes. Source: ELB user guide, "Edit target group
+/// attributes".
 fn check_group(group: Attributes<'_>) -> Result<(), ApiError> {
     let refuse = |text: &str| Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
     let is_sticky = group.flag(STICKY);
@@ -357,12 +363,12 @@ fn check_group(group: Attributes<'_>) -> Result<(), ApiError> {
 // === impl Attributes ===
 
 impl<'a> Attributes<'a> {
-    /// Those of a thing of which these were set.
+    /// Returns the attributes of a resource of this `kind`, given the values that were explicitly `set`.
     pub const fn of(kind: Kind, set: &'a BTreeMap<String, String>) -> Self {
         Self { kind, set }
     }
 
-    /// All of them.
+    /// Returns all attributes, including defaults, as the API returns them.
     pub fn shown(self) -> Vec<pb::Attribute> {
         let one = |Attribute(key, ..): &Attribute| pb::Attribute {
             key: Some((*key).to_owned()),
@@ -371,23 +377,23 @@ impl<'a> Attributes<'a> {
         self.kind.all().iter().map(one).collect()
     }
 
-    /// What one says.
+    /// Returns the value of an attribute, or its default if it was not set.
     pub fn text(self, key: &str) -> &'a str {
         let default = self.kind.find(key).map_or("", |Attribute(_, default, _)| default);
         self.set.get(key).map_or(default, String::as_str)
     }
 
-    /// Whether one is `true`.
+    /// Returns whether the attribute `key` is `true`.
     pub fn flag(self, key: &str) -> bool {
         self.text(key) == "true"
     }
 
-    /// The number of one; 0 where it is none.
+    /// Returns the value of an attribute as a number, or 0 if it is not a number.
     pub fn number(self, key: &str) -> u32 {
         self.text(key).parse().unwrap_or(0)
     }
 
-    /// The headers that answers get, and their values.
+    /// Returns the names and values of the headers that the attributes add to responses.
     pub fn headers(self) -> impl Iterator<Item = (String, &'a str)> {
         self.set.iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(HEADER.0)?.strip_suffix(HEADER.1)?;
@@ -425,7 +431,7 @@ mod tests {
     #[test]
     fn what_nobody_would_obey_is_refused() {
         let rows: [(Kind, Given<'_>, &str); 9] = [
-            // Clients look for these words, and do without the attribute.
+            // Clients match on this exact wording, and then carry on without the attribute.
             (Kind::Balancer, &[("a.b", "1")], "Load balancer attribute key 'a.b' is not recognized"),
             (Kind::Balancer, &[("connection_logs.s3.enabled", "true")], "not supported yet"),
             (Kind::Balancer, &[(IDLE_TIMEOUT, "0")], "a number from 1 to 4000"),

@@ -1,7 +1,8 @@
-//! Classic Load Balancers, as a view of ordinary ones.
+//! Classic Load Balancers, implemented on top of ordinary (ELBv2) load balancers.
 //!
-//! What the client specified is stored in [`Classic`]. Each change derives the listeners, the attributes and one target group
-//! per listener from it, so proxies and planners need not know the difference. Version 2 of the API does not show them.
+//! The settings that the client specified are stored in [`Classic`]. Each change derives the listeners, the attributes
+//! and one target group per listener from them, so proxies and planners need not know the difference. The ELBv2 API
+//! does not show Classic Load Balancers.
 
 use berth_proto::classic::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -10,27 +11,28 @@ use super::{LoadBalancer, Tables, TargetGroup};
 use crate::core::arn::Scope;
 use crate::core::wire::Wire;
 
-/// The type of the underlying load balancer.
+/// The `type` of the ELBv2 load balancer that implements a Classic Load Balancer.
 pub const TYPE: &str = "classic";
 
-/// Begins the names of derived target groups. Clients cannot use a dot in a name.
+/// The name prefix of the target groups derived from a Classic Load Balancer. It cannot collide with clients' names,
+/// which must not contain a dot.
 const GROUP_PREFIX: &str = "classic.";
 
 /// The settings of a Classic Load Balancer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Classic {
-    /// Its listeners, policies, health check, and the instances and zones that were added by name.
+    /// The listeners, policies and health check, and the instances and zones that were added by name.
     pub description: Wire<pb::LoadBalancerDescription>,
-    /// Its attributes, all of them set.
+    /// The load balancer's attributes, with defaults filled in.
     pub attributes: Wire<pb::LoadBalancerAttributes>,
 }
 
-/// The ARN by which policies name a Classic Load Balancer.
+/// Returns the ARN that identifies a Classic Load Balancer in IAM policies.
 pub fn arn(name: &str, scope: &Scope) -> String {
     scope.elb(format_args!("loadbalancer/{name}"))
 }
 
-/// The name of the target group behind a listener.
+/// Returns the name of the target group that is derived from a Classic Load Balancer's listener on `port`.
 pub(crate) fn group_name(balancer: &str, port: u16) -> String {
     format!("{GROUP_PREFIX}{balancer}.{port}")
 }
@@ -38,7 +40,6 @@ pub(crate) fn group_name(balancer: &str, port: u16) -> String {
 // === impl Classic ===
 
 impl Classic {
-    /// Its listeners.
     pub fn listeners(&self) -> impl Iterator<Item = &pb::Listener> {
         self.description.listener_descriptions.iter().flat_map(|one| &one.listener)
     }
@@ -47,7 +48,7 @@ impl Classic {
 // === impl Tables ===
 
 impl Tables {
-    /// The Classic Load Balancer of this name.
+    /// Looks up a Classic Load Balancer by name.
     pub fn classic(&self, name: &str) -> Option<&LoadBalancer> {
         self.balancers.get(name).map(AsRef::as_ref).filter(|balancer| balancer.classic.is_some())
     }
@@ -56,7 +57,7 @@ impl Tables {
 // === impl TargetGroup ===
 
 impl TargetGroup {
-    /// Whether it belongs to a Classic Load Balancer.
+    /// Returns whether the target group belongs to a Classic Load Balancer.
     pub fn is_classic(&self) -> bool {
         self.name.starts_with(GROUP_PREFIX)
     }

@@ -1,30 +1,31 @@
-//! What proxies are told that know less than the controllers.
+//! Reduces the routing table for proxies that support an older table level than the controllers.
 
 use std::collections::BTreeSet;
 
 use berth_proto::traffic::v1 as wire;
 
-/// Tables that have rules. A proxy that understands less gets the listeners that it would not serve otherwise.
+/// The routing table level that adds listener rules. An older proxy gets only the listeners that it can serve correctly
+/// without them.
 const WITH_RULES: u32 = 1;
-/// Tables that have listeners for datagrams.
+/// The routing table level that adds UDP listeners.
 const WITH_DATAGRAMS: u32 = 2;
-/// Tables that have targets over TLS, and listeners with addresses.
+/// The routing table level that adds TLS to targets, and listeners that are bound to a specific address.
 const WITH_ADDRESSES: u32 = 3;
 
-/// Tables that have requests prove something first.
+/// The routing table level that adds JWT validation to rules.
 const WITH_TOKENS: u32 = 4;
 
-/// Tables that have what tasks ask for by name.
+/// The routing table level that adds listeners for Service Connect names.
 const WITH_NAMES: u32 = 5;
 
-/// Tables that have targets which are reached by the proxies of their hosts.
+/// The routing table level that adds mTLS tunnels, which reach a target through the proxy on its host.
 const WITH_PASSAGES: u32 = 6;
 
-/// Tables that come as updates.
+/// The routing table level from which a proxy receives incremental updates instead of whole tables.
 pub const WITH_UPDATES: u32 = 7;
 
-/// A table for a proxy that understands tables of this level, and may have the keys of certificates or not: what it would serve otherwise than
-/// it was meant is left out.
+/// Returns the routing table for a proxy that supports `level`, without the parts that it would serve incorrectly.
+/// Unless the proxy may receive private keys (`has_keys`), certificates and everything that needs them are removed too.
 pub fn understood(mut table: wire::Table, level: u32, has_keys: bool) -> wire::Table {
     if !has_keys {
         table.certificates.clear();
@@ -68,7 +69,7 @@ pub fn understood(mut table: wire::Table, level: u32, has_keys: bool) -> wire::T
     table
 }
 
-/// The target groups that a listener forwards to.
+/// Returns the ARNs of the target groups that a listener forwards to.
 fn named(listener: &wire::Listener) -> impl Iterator<Item = &str> {
     let forwards = listener.rules.iter().filter_map(|rule| match &rule.action {
         Some(wire::rule::Action::Forward(forward)) => Some(&forward.shares),

@@ -1,4 +1,4 @@
-//! Which proxies check a target group, and what their majority has decided.
+//! Stored target health: the proxies that check each target group, and their majority verdict on each target.
 
 use core::net::SocketAddrV4;
 use std::collections::BTreeMap;
@@ -8,25 +8,27 @@ use serde::{Deserialize, Serialize};
 use super::Tables;
 use crate::core::id::TaskId;
 
-/// The feature level from which checkers and verdicts are stored. Below it, every proxy checks every target.
+/// The feature level from which health checkers and their verdicts are stored. Below it, every proxy checks every
+/// target.
 pub const LEVEL: u32 = 17;
 
-/// The health checks of one target group.
+/// The health check state of one target group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupHealth {
-    /// The ids of the proxies that run them, sorted.
+    /// The ids of the proxies that run the group's health checks, sorted.
     pub checkers: Vec<String>,
-    /// A target without a verdict is in its initial health checks.
+    /// The health verdicts, keyed by target address. A target without a verdict is still in its initial health checks.
     pub verdicts: BTreeMap<SocketAddrV4, Verdict>,
 }
 
-/// The decision on one target.
+/// The health checkers' majority decision on whether one target is healthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The task that had the address. The verdict does not apply to another task that gets it later.
+    /// The task that had the target's address when it was checked. The verdict does not apply to another task that gets
+    /// the address later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskId>,
-    /// Why it is unhealthy. `None` if it is healthy.
+    /// The reason why the target is unhealthy, or `None` if it is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }
@@ -34,20 +36,21 @@ pub struct Verdict {
 /// A change to the health of one target group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthNote {
-    /// The name of the group.
+    /// The name of the target group.
     pub group: String,
-    /// Its id.
+    /// The id of the target group, which distinguishes it from a deleted group with the same name.
     pub id: u64,
-    /// All of its checkers.
+    /// The complete list of the proxies that check the group.
     pub checkers: Vec<String>,
-    /// The verdicts that change. `None` removes one.
+    /// The changed verdicts, by target address. `None` removes a verdict.
     pub verdicts: Vec<(SocketAddrV4, Option<Verdict>)>,
 }
 
 // === impl GroupHealth ===
 
 impl GroupHealth {
-    /// The verdict on a task, or with `None` on a manually registered target.
+    /// Returns the verdict on the target at `address`. `task` is the target's task, or `None` for a manually registered
+    /// target.
     pub fn verdict(&self, address: SocketAddrV4, task: Option<TaskId>) -> Option<&Verdict> {
         self.verdicts.get(&address).filter(|verdict| verdict.task == task)
     }
@@ -56,7 +59,7 @@ impl GroupHealth {
 // === impl Verdict ===
 
 impl Verdict {
-    /// Whether the target gets requests.
+    /// Returns whether the target passes its health checks, and so receives requests.
     pub const fn is_healthy(&self) -> bool {
         self.failure.is_none()
     }
@@ -65,7 +68,7 @@ impl Verdict {
 // === impl Tables ===
 
 impl Tables {
-    /// The checkers and verdicts of a target group, by its name.
+    /// Returns the health checkers and verdicts of the named target group.
     pub fn health(&self, group: &str) -> Option<&GroupHealth> {
         self.health.get(group).map(AsRef::as_ref)
     }

@@ -1,34 +1,37 @@
-//! The limits of Elastic Load Balancing, and what happens when each is reached.
+//! The quotas and limits of Elastic Load Balancing. A request that exceeds one is rejected.
 
-/// Load balancers of a region, listeners of one, and target groups. Source: ELB user guide, "Quotas for your Application Load Balancers".
+/// The maximum number of load balancers in a region. Source: ELB user guide, "Quotas for your Application Load
+/// Balancers".
 pub const BALANCERS: usize = 50;
 
-/// See [`BALANCERS`].
+/// The maximum number of listeners of a load balancer. For the source, see [`BALANCERS`].
 pub const LISTENERS_PER_BALANCER: usize = 50;
 
-/// See [`BALANCERS`].
+/// The maximum number of target groups in a region. For the source, see [`BALANCERS`].
 pub const TARGET_GROUPS: usize = 3_000;
 
-/// Target groups between which one action divides requests.
+/// The maximum number of target groups that one forward action can split requests between.
 pub const GROUPS_PER_ACTION: usize = 5;
 
-/// Target groups that the rules and listeners of a load balancer forward to. See [`BALANCERS`].
+/// The maximum number of target groups that a load balancer's listeners and rules can forward to. For the source, see
+/// [`BALANCERS`].
 pub const GROUPS_PER_BALANCER: usize = 100;
 
-/// Values in the conditions of one rule, and signs for any text in them. See [`BALANCERS`].
+/// The maximum number of values in the conditions of one rule. For the source, see [`BALANCERS`].
 pub const VALUES_PER_RULE: usize = 5;
 
-/// See [`VALUES_PER_RULE`].
+/// The maximum number of wildcards in the conditions of one rule. For the source, see [`BALANCERS`].
 pub const WILDCARDS_PER_RULE: usize = 6;
 
-/// Targets of a target group that were registered by hand. See [`BALANCERS`].
+/// The maximum number of manually registered targets in a target group. For the source, see [`BALANCERS`].
 pub const TARGETS_PER_GROUP: usize = 1_000;
 
-/// What a regular expression of a rule may take once it is compiled; a larger one is refused. Proxies have the same bound.
+/// The maximum compiled size of a regular expression in a rule. A larger one is rejected. Proxies apply the same limit.
 pub const EXPRESSION_BYTES: usize = 1 << 20;
 
-/// Certificates of a listener beside its default one. See [`BALANCERS`].
+/// The maximum number of certificates of a listener, not counting the default certificate. For the source, see
+/// [`BALANCERS`].
 pub const CERTIFICATES_PER_LISTENER: usize = 25;
 
-/// Stickiness policies of a Classic Load Balancer; one more is rejected. Each listener can use one.
+/// The maximum number of stickiness policies of a Classic Load Balancer. Each listener can use one of them.
 pub const POLICIES_PER_BALANCER: usize = 100;

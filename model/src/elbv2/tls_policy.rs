@@ -1,12 +1,12 @@
-//! Policies of TLS: the names that AWS has for them, and what is served under each. Old protocols, and ciphers without forward secrecy or
-//! authentication, are served under none.
+//! TLS security policies: AWS's policy names, and the protocol versions and ciphers that Berth serves for each. No
+//! policy enables versions before TLS 1.2, or ciphers without forward secrecy or authentication.
 
 use berth_proto::elb::v2 as pb;
 
-/// The policy of a listener that names none. Source: ELB API, `CreateListener.SslPolicy`.
+/// The default TLS policy of a listener. Source: ELB API, `CreateListener.SslPolicy`.
 pub const DEFAULT: &str = "ELBSecurityPolicy-2016-08";
 
-/// Which of the versions that are spoken here a policy allows.
+/// The TLS versions that a policy allows, out of those that Berth supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Versions {
     Tls12,
@@ -15,7 +15,8 @@ enum Versions {
 }
 use Versions::{Both, Tls12, Tls13};
 
-/// Source: ELB user guide, "Security policies for your Application Load Balancer".
+/// The known TLS policies and the versions that each allows. Source: ELB user guide, "Security policies for your
+/// Application Load Balancer".
 const POLICIES: [(&str, Versions); 24] = [
     ("ELBSecurityPolicy-TLS13-1-2-Res-PQ-2025-09", Both),
     ("ELBSecurityPolicy-TLS13-1-2-PQ-2025-09", Both),
@@ -54,18 +55,18 @@ const CIPHERS_12: [&str; 6] = [
 const CIPHERS_13: [&str; 3] =
     ["TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256", "TLS_CHACHA20_POLY1305_SHA256"];
 
-/// Whether there is a policy of this name.
+/// Returns whether a TLS policy with this name exists.
 pub fn is_known(name: &str) -> bool {
     POLICIES.iter().any(|(known, _)| *known == name)
 }
 
-/// Whether clients may speak TLS 1.2 and 1.3 under a policy.
+/// Returns whether a TLS policy allows TLS 1.2 and TLS 1.3, in that order.
 pub fn versions(name: &str) -> (bool, bool) {
     let versions = POLICIES.iter().find(|(known, _)| *known == name).map_or(Both, |(_, versions)| *versions);
     (versions != Tls13, versions != Tls12)
 }
 
-/// The protocols that an ALPN policy offers, the preferred one first. `None` for an unknown policy.
+/// Returns the protocols that an ALPN policy offers, the preferred one first, or `None` for an unknown policy.
 pub fn alpn(policy: &str) -> Option<&'static [&'static str]> {
     Some(match policy {
         "None" => &[],
@@ -77,7 +78,7 @@ pub fn alpn(policy: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// All policies, as they are shown.
+/// Returns all TLS policies, as DescribeSSLPolicies lists them.
 pub fn shown() -> Vec<pb::SslPolicy> {
     let one = |(name, _): &(&str, Versions)| {
         let (tls12, tls13) = versions(name);

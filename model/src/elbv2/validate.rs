@@ -1,5 +1,5 @@
-//! Elastic Load Balancing: what may be asked of load balancers, and in the files beside, of what belongs to them. The texts are ELB's where it
-//! has one.
+//! Validates Elastic Load Balancing requests for load balancers. The submodules cover listeners, rules, target groups
+//! and the other resources. Error messages match AWS's where AWS has one.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -34,14 +34,14 @@ pub mod tag;
 pub mod target;
 pub mod target_group;
 
-/// Source: ELB API, `CreateLoadBalancer.Name`.
+/// The maximum length of a load balancer or target group name. Source: ELB API, `CreateLoadBalancer.Name`.
 const NAME_LENGTH: usize = 32;
-/// Source: ELB API, `PageSize`.
+/// The maximum and default page size. Source: ELB API, `PageSize`.
 const MOST_PER_PAGE: i32 = 400;
-/// Each host address costs every proxy one socket per listener.
+/// The maximum number of host addresses of a load balancer. Each address costs every proxy one socket per listener.
 const HOST_ADDRESSES: usize = 16;
 
-/// CreateLoadBalancer: its name. The same call again changes nothing.
+/// Validates CreateLoadBalancer, and returns the load balancer's name. Repeating the request changes nothing.
 pub fn create_balancer(
     request: &pb::CreateLoadBalancerRequest,
     view: &State,
@@ -94,7 +94,8 @@ pub fn create_balancer(
     Ok((balancer.name.clone(), Some(put(balancer))))
 }
 
-/// The address that a new load balancer has to itself; nothing where operators set none aside.
+/// Allocates a virtual IP for a new load balancer. Returns `None` if the operator has configured no addresses for its
+/// scheme.
 fn address(scheme: &str, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, ApiError> {
     let audience = if scheme == "internal" { Audience::Inside } else { Audience::All };
     if !pool.has(audience) {
@@ -118,7 +119,7 @@ fn host_addresses(given: &[String]) -> Result<Vec<String>, ApiError> {
     Err(ApiError::invalid(format!("HostAddresses must be at most {HOST_ADDRESSES} IPv4 addresses of hosts")))
 }
 
-/// Each zone that a subnet is in. An id that was made elsewhere says none.
+/// Returns the availability zone of each subnet. A subnet id that Berth did not create has no zone name.
 fn zones(subnets: &[String], mappings: &[pb::SubnetMapping], view: &State) -> Vec<pb::AvailabilityZone> {
     let all = Zones::new(view, &view.asg().drivers);
     let mapped = mappings.iter().map(pb::SubnetMapping::subnet_id);
@@ -129,19 +130,21 @@ fn zones(subnets: &[String], mappings: &[pb::SubnetMapping], view: &State) -> Ve
     subnets.iter().map(String::as_str).chain(mapped).map(zone).collect()
 }
 
-/// The same subnet may have had another zone name in an earlier release.
+/// Clears the zone names so that two specs can be compared. An earlier release may have stored a different zone name
+/// for the same subnet.
 fn without_zone_names(mut spec: pb::LoadBalancer) -> pb::LoadBalancer {
     spec.availability_zones.iter_mut().for_each(|zone| zone.zone_name = None);
     spec
 }
 
-/// The same load balancer with the VPC of its subnets, unless that is the default VPC.
+/// Sets `vpc_id` to the VPC of the load balancer's subnets. It stays unset for the default VPC.
 fn in_vpc(spec: pb::LoadBalancer, view: &State) -> Result<pb::LoadBalancer, ApiError> {
     let subnets = spec.availability_zones.iter().map(pb::AvailabilityZone::subnet_id);
     Ok(pb::LoadBalancer { vpc_id: usage::check(subnets, &spec.security_groups, view)?, ..spec })
 }
 
-/// The ids of groups that somebody made: a wrong one would let everybody in.
+/// Resolves security group references to ids. An unknown group is an error, because ignoring it would leave the load
+/// balancer open to all clients.
 fn security_groups(given: &[String], view: &State) -> Result<Vec<String>, ApiError> {
     let known = |reference: &String| {
         let group = view.group_or_default(reference).map(|group| group.id.clone());
@@ -157,7 +160,8 @@ fn check_address_type(given: &str) -> Result<(), ApiError> {
     check_choice("IP address type", given, &["ipv4"], &["dualstack", "dualstack-without-public-ipv4"])
 }
 
-/// Checks an optional enum value. One that only AWS has is not supported, and any other is a mistake.
+/// Checks an optional enum value. A value in `only_on_aws` is reported as unsupported, and any other unknown value as
+/// invalid.
 fn check_choice(what: &str, given: &str, supported: &[&str], only_on_aws: &[&str]) -> Result<(), ApiError> {
     if given.is_empty() || supported.contains(&given) {
         Ok(())
@@ -186,7 +190,8 @@ fn with_addresses(
     Ok(zones)
 }
 
-/// DescribeLoadBalancers. Whoever asks for one that is not there gets none.
+/// Validates DescribeLoadBalancers, and returns a page of load balancers. Fails if any requested load balancer does not
+/// exist.
 pub fn balancers<'a>(
     request: &pb::DescribeLoadBalancersRequest,
     view: &'a State,
@@ -205,14 +210,14 @@ pub fn balancers<'a>(
     paged(found, (request.marker.as_deref(), request.page_size), |balancer| balancer.name.clone())
 }
 
-/// The load balancer of an ARN.
+/// Looks up a load balancer by its ARN. Classic Load Balancers are treated as not found.
 fn balancer<'a>(arn: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiError> {
     view.elb().balancer(arn, view.scope()).filter(|balancer| balancer.classic.is_none()).ok_or_else(|| {
         ApiError::new(Exception::LoadBalancerNotFound, format!("Load balancer '{arn}' not found"))
     })
 }
 
-/// DeleteLoadBalancer. One that is not there is deleted.
+/// Validates DeleteLoadBalancer. Deleting a load balancer that does not exist succeeds.
 pub fn delete_balancer(request: &pb::DeleteLoadBalancerRequest, view: &State) -> Decided<()> {
     let arn = request.load_balancer_arn();
     let Ok(balancer) = balancer(arn, view) else { return Ok(((), None)) };
@@ -223,7 +228,7 @@ pub fn delete_balancer(request: &pb::DeleteLoadBalancerRequest, view: &State) ->
     Ok(((), Some(Command::Elb(elbv2::Command::DeleteBalancer(balancer.name.clone())))))
 }
 
-/// DescribeLoadBalancerAttributes.
+/// Returns the result of DescribeLoadBalancerAttributes.
 pub fn balancer_attributes(
     request: &pb::DescribeLoadBalancerAttributesRequest,
     view: &State,
@@ -232,7 +237,7 @@ pub fn balancer_attributes(
     Ok(balancer.attributes().shown())
 }
 
-/// ModifyLoadBalancerAttributes: all that it has then.
+/// Validates ModifyLoadBalancerAttributes, and returns all of the load balancer's attributes after the change.
 pub fn modify_balancer_attributes(
     request: &pb::ModifyLoadBalancerAttributesRequest,
     view: &State,
@@ -248,8 +253,8 @@ pub fn modify_balancer_attributes(
     Ok((shown, command))
 }
 
-/// Access logs go to the log group that is named like the bucket. Stacks written for AWS create only the bucket, so the
-/// result is the command that creates the log group for it.
+/// Returns the command that creates the log group for access logs, if one is needed. Access logs go to the log group
+/// that has the name of the configured S3 bucket, but stacks written for AWS create only the bucket.
 fn access_log_group(
     balancer: &LoadBalancer,
     view: &State,
@@ -277,7 +282,7 @@ fn access_log_group(
     Err(ApiError::new(refused, text))
 }
 
-/// SetSubnets: the zones that it has then.
+/// Validates SetSubnets, and returns the load balancer's new availability zones.
 pub fn set_subnets(request: &pb::SetSubnetsRequest, view: &State) -> Accepted<Vec<pb::AvailabilityZone>> {
     replace_subnets(balancer(request.load_balancer_arn(), view)?, request, view)
 }
@@ -301,7 +306,7 @@ fn replace_subnets(
     Ok((zones, put(LoadBalancer { spec: Wire::new(spec), ..next(balancer) })))
 }
 
-/// SetSecurityGroups: the groups that it has then.
+/// Validates SetSecurityGroups, and returns the ids of the load balancer's new security groups.
 pub fn set_security_groups(request: &pb::SetSecurityGroupsRequest, view: &State) -> Accepted<Vec<String>> {
     let mut balancer = balancer(request.load_balancer_arn(), view)?.clone();
     let enforce = request.enforce_security_group_inbound_rules_on_private_link_traffic();
@@ -324,13 +329,13 @@ fn replace_security_groups(
     Ok((groups, put(LoadBalancer { spec: Wire::new(in_vpc(spec, view)?), ..next(balancer) })))
 }
 
-/// SetIpAddressType, to the one that there is.
+/// Validates SetIpAddressType. Only `ipv4` is supported, so the request changes nothing.
 pub fn set_address_type(request: &pb::SetIpAddressTypeRequest, view: &State) -> Result<(), ApiError> {
     balancer(request.load_balancer_arn(), view)?;
     check_address_type(request.ip_address_type())
 }
 
-/// DescribeCapacityReservation. No capacity is ever reserved.
+/// Validates DescribeCapacityReservation. Berth never reserves load balancer capacity.
 pub fn capacity_reservation(
     request: &pb::DescribeCapacityReservationRequest,
     view: &State,
@@ -338,7 +343,7 @@ pub fn capacity_reservation(
     balancer(request.load_balancer_arn(), view).map(drop)
 }
 
-/// DescribeAccountLimits.
+/// Returns the result of DescribeAccountLimits.
 pub fn limits(request: &pb::DescribeAccountLimitsRequest) -> Listed<pb::Limit> {
     let limits = [
         ("application-load-balancers", BALANCERS),
@@ -358,7 +363,7 @@ pub fn limits(request: &pb::DescribeAccountLimitsRequest) -> Listed<pb::Limit> {
     paged(limits.map(limit).to_vec(), asked, |limit| limit.name().to_owned())
 }
 
-/// A page of a list: `Marker` and `PageSize`.
+/// Returns the page of `items` that a request's `Marker` and `PageSize` select.
 fn paged<T>(
     items: Vec<T>,
     (marker, size): (Option<&str>, Option<i32>),
@@ -376,12 +381,12 @@ fn next(balancer: &LoadBalancer) -> LoadBalancer {
     LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() }
 }
 
-/// The command for a load balancer that changed.
+/// Returns the command that stores a new or changed load balancer.
 pub(crate) fn put(balancer: LoadBalancer) -> Command {
     Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer)))
 }
 
-/// The same, unless it forwards to too many target groups now.
+/// Returns the command that stores a load balancer, or an error if it forwards to too many target groups.
 fn put_checked(balancer: LoadBalancer) -> Result<Command, ApiError> {
     let groups: std::collections::BTreeSet<&str> = balancer.groups().collect();
     if groups.len() > GROUPS_PER_BALANCER {
@@ -398,7 +403,7 @@ fn too_many(exception: Exception, what: &str, most: usize) -> ApiError {
     ApiError::new(exception, format!("You have reached the maximum number of {what}: {most}"))
 }
 
-/// Tags by their keys, which may be none.
+/// A map from tag keys to values, which may be empty.
 type Tags = BTreeMap<String, String>;
 
 fn checked_name<'a>(what: &str, name: &'a str) -> Result<&'a str, ApiError> {

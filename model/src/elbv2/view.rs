@@ -14,7 +14,7 @@ pub mod weight;
 // === impl State ===
 
 impl State {
-    /// Load balancers and their target groups.
+    /// Returns the region's load balancers and target groups.
     pub fn elb(&self) -> &Tables {
         &self.elb
     }

@@ -1,4 +1,5 @@
-//! Applies the commands of EventBridge. Existence and limits are checked here, so the log decides every race.
+//! Applies EventBridge commands. Existence and limits are checked here, so the order of the Raft log decides between
+//! concurrent requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +73,8 @@ fn exceeded(message: String) -> Rejection {
     ApiError::new(Exception::LimitExceeded, message).into()
 }
 
-/// Adds a line about a rule to the history. Rules belong to no cluster, so it is shown with the default one.
+/// Adds a line about a rule to the cluster history. Rules belong to no ECS cluster, so the line appears under the
+/// default cluster.
 fn note(context: &mut Context<'_>, key: &RuleKey, text: &str) {
     context.note(&ClusterName::new("default"), None, "rule", key.to_string(), format!("rule {key} {text}"));
 }
@@ -190,7 +192,7 @@ fn delete_rule(context: &mut Context<'_>, key: &RuleKey) -> Reply {
     let tables = &mut context.state.events;
     tables.rules.remove(key);
     if tables.rules.is_empty() {
-        // Empty tables are left out of snapshots.
+        // Reset the counter so that the tables can become empty, because empty tables are left out of snapshots.
         tables.inbox.dropped = 0;
     }
     context.changed(Change::Job(crate::schedules::JobKey::Rule(key.name.clone())));
@@ -209,7 +211,7 @@ fn put_targets(context: &mut Context<'_>, key: &RuleKey, targets: &BTreeMap<Stri
     }
     for (id, text) in replaced {
         note(context, key, &text);
-        // Whoever repairs a target wants to see the next failure at once.
+        // Reset the rate limit on history entries, so that a user who repairs a target sees its next failure at once.
         context.state.events.outbox.status_mut(&key.origin(&id)).noted_at = None;
     }
     store(context, rule)
@@ -256,7 +258,7 @@ fn put_events(context: &mut Context<'_>, events: &[Custom]) -> Reply {
     APPLIED
 }
 
-/// A target without its input, which may contain secrets.
+/// Describes a rule's target for the history, without its input, which may contain secrets.
 fn summary(target: &RuleTarget) -> String {
     let mut text = brief(target.spec.arn());
     if let Some(ecs) = &target.spec.ecs_parameters {
@@ -268,7 +270,7 @@ fn summary(target: &RuleTarget) -> String {
     text
 }
 
-/// At most 256 characters, on one line.
+/// Shortens `text` to one line of at most 256 characters.
 fn brief(text: &str) -> String {
     text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").chars().take(256).collect()
 }

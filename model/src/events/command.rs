@@ -11,26 +11,26 @@ use super::outbox::{Attempt, Origin, Slot};
 use super::{ApiDestination, Bus, Connection, RuleKey, RuleSpec, RuleTarget};
 use crate::core::wire::Wire;
 
-/// A change of EventBridge or the outbox.
+/// A command that changes the EventBridge state or the outbox.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Adds a bus.
+    /// Creates an event bus.
     CreateBus { name: String, bus: Bus },
     /// Replaces the settings of a bus.
     UpdateBus { name: String, description: Option<String>, log_config: Option<Wire<pb::LogConfig>> },
     /// Deletes a bus that has no rules.
     DeleteBus(String),
-    /// Adds a rule, or replaces its settings. Only a new rule gets the tags.
+    /// Creates a rule, or replaces its settings. `tags` apply only to a new rule.
     PutRule { key: RuleKey, spec: RuleSpec, tags: BTreeMap<String, String> },
     /// Enables or disables a rule.
     EnableRule { key: RuleKey, is_enabled: bool },
     /// Deletes a rule that has no targets.
     DeleteRule(RuleKey),
-    /// Adds or replaces targets, by id.
+    /// Adds or replaces targets of a rule, keyed by target id.
     PutTargets { key: RuleKey, targets: BTreeMap<String, RuleTarget> },
-    /// Removes targets and their pending deliveries.
+    /// Removes targets from a rule, together with their pending deliveries.
     RemoveTargets { key: RuleKey, ids: Vec<String> },
-    /// Removes and sets tags.
+    /// Removes and sets tags of a bus or a rule.
     Tag { resource: Tagged, put: BTreeMap<String, String>, remove: Vec<String> },
     /// Stores the next generation of a connection.
     PutConnection(Box<Connection>),
@@ -40,45 +40,45 @@ pub enum Command {
     PutDestination(Box<ApiDestination>),
     /// Deletes the API destination with this name.
     DeleteDestination(String),
-    /// Adds events to the inbox.
+    /// Adds custom events to the inbox.
     PutEvents(Vec<Custom>),
-    /// Enqueues the deliveries of these events, and removes all events up to `through` from the inbox.
+    /// Enqueues the deliveries of the matched `events`, and removes all events up to and including `through` from the
+    /// inbox.
     Route { events: Vec<Routed>, through: Position },
-    /// Records attempts.
+    /// Records the results of delivery attempts.
     Settle(Vec<Settled>),
 }
 
-/// A resource that has tags.
+/// An EventBridge resource that can have tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tagged {
-    /// By name.
+    /// The event bus with this name.
     Bus(String),
-    /// By bus and name.
+    /// The rule with this bus and name.
     Rule(RuleKey),
 }
 
-/// An event of the inbox, and the rules of its bus that matched it.
+/// An event from the inbox, and the rules of its bus that matched it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routed {
-    /// Where it is. If it is gone, it was routed already.
+    /// The event's position in the inbox. If the inbox has no event there, it was already routed.
     pub position: Position,
-    /// Its JSON, unless the inbox has it.
+    /// The event's JSON. `None` for a custom event, whose JSON is already in the inbox.
     pub text: Option<Arc<str>>,
-    /// The names of the rules that match.
+    /// The names of the rules that match the event.
     pub rules: Vec<String>,
-    /// The names of the rules for which matching took too many steps.
+    /// The names of the rules whose patterns exceeded the step limit for this event.
     pub undecided: Vec<String>,
 }
 
-/// One attempt of a delivery.
+/// The result of one delivery attempt, and the delivery that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
-    /// The queue.
+    /// The origin whose outbox queue holds the delivery.
     pub origin: Origin,
-    /// Where the delivery was when the attempt began.
+    /// The delivery's position in its queue when the attempt began.
     pub slot: Slot,
-    /// The token of the delivery.
+    /// The delivery's idempotency token, which must match for the result to be recorded.
     pub token: String,
-    /// The result.
     pub attempt: Attempt,
 }

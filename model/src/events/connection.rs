@@ -1,4 +1,4 @@
-//! API destinations, and the connections that hold their credentials.
+//! EventBridge API destinations, and the connections that hold their credentials.
 
 use berth_proto::events::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -9,63 +9,54 @@ use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// The credentials for an HTTP API.
+/// An EventBridge connection: the credentials for an HTTP API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Connection {
-    /// Its name.
     pub name: String,
-    /// The UUID at the end of its ARN.
+    /// The UUID at the end of the connection's ARN.
     pub id: String,
-    /// Counts its changes, from 1.
+    /// A counter that starts at 1 and increases with every change to the connection.
     pub generation: Generation,
-    /// As it was given.
     pub description: Option<String>,
-    /// `BASIC`, `API_KEY` or `OAUTH_CLIENT_CREDENTIALS`.
+    /// The authorisation type: `BASIC`, `API_KEY` or `OAUTH_CLIENT_CREDENTIALS`.
     pub authorization_type: String,
-    /// Its parameters without the secret values.
+    /// The authorisation parameters, with the secret values removed.
     pub public: Wire<pb::ConnectionAuthParameters>,
-    /// All of its parameters, sealed: the Base64 text of the encoded message.
+    /// All authorisation parameters, including secrets: the Base64 text of the encoded message, encrypted with the
+    /// sealing key.
     pub sealed: Vec<u8>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it was last changed.
     pub updated_at: Timestamp,
 }
 
 /// An HTTP endpoint that rules can send events to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiDestination {
-    /// Its name.
     pub name: String,
-    /// The UUID at the end of its ARN.
+    /// The UUID at the end of the API destination's ARN.
     pub id: String,
-    /// Counts its changes, from 1.
+    /// A counter that starts at 1 and increases with every change to the API destination.
     pub generation: Generation,
-    /// As it was given.
     pub description: Option<String>,
-    /// The ARN of its connection, which may have been deleted.
+    /// The ARN of the connection that holds the credentials. The connection may have been deleted.
     pub connection_arn: String,
-    /// A URL. A target replaces the asterisks in its path.
+    /// The URL to call. A rule's target supplies the values for the asterisks in its path.
     pub endpoint: String,
-    /// The HTTP method.
     pub method: String,
-    /// Requests per second.
+    /// The rate limit, in requests per second.
     pub rate: u32,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// When it was last changed.
     pub updated_at: Timestamp,
 }
 
 // === impl Connection ===
 
 impl Connection {
-    /// The associated data with which the parameters of a connection are sealed.
+    /// Returns the associated data with which the parameters of the named connection are encrypted.
     pub fn seal_of(name: &str) -> String {
         format!("connection:{name}")
     }
 
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         arn(scope, &format!("connection/{}/{}", self.name, self.id))
     }
@@ -74,7 +65,6 @@ impl Connection {
 // === impl ApiDestination ===
 
 impl ApiDestination {
-    /// Its ARN.
     pub fn arn(&self, scope: &Scope) -> String {
         arn(scope, &format!("api-destination/{}/{}", self.name, self.id))
     }

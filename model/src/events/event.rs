@@ -1,33 +1,33 @@
-//! The envelope that all events share. Source: EventBridge user guide, "Event structure reference".
+//! The JSON envelope that all EventBridge events share. Source: EventBridge user guide, "Event structure reference".
 
 use serde_json::{Value, json};
 
 use crate::core::arn::{Scope, uuid};
 use crate::core::time::Timestamp;
 
-/// An event.
+/// The fields of an EventBridge event, to be rendered as JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Event<'a> {
-    /// Written as a UUID.
+    /// The event's id, which is formatted as a UUID.
     pub id: u128,
-    /// Such as `aws.ecs`.
+    /// The service or application that produced the event, such as `aws.ecs`.
     pub source: &'a str,
-    /// Such as `ECS Task State Change`.
+    /// The type of the event, such as `ECS Task State Change`.
     pub detail_type: &'a str,
-    /// Written in whole seconds.
+    /// The time of the event, which is formatted in whole seconds.
     pub time: Timestamp,
-    /// ARNs.
+    /// The ARNs of the resources that the event is about.
     pub resources: &'a [String],
-    /// A JSON object, which is copied as it is.
+    /// The event's payload: a JSON object, which is copied verbatim.
     pub detail: &'a str,
 }
 
-/// The ARN of an EventBridge resource, such as `event-bus/default`.
+/// Returns the ARN of an EventBridge resource, such as `event-bus/default`.
 pub fn arn(scope: &Scope, resource: &str) -> String {
     format!("arn:{}:events:{}:{}:{resource}", scope.partition, scope.region, scope.account)
 }
 
-/// The service of an ARN and its resource, such as `events` and `event-bus/default`.
+/// Splits an ARN into its service and its resource, such as `events` and `event-bus/default`.
 pub fn split_arn(arn: &str) -> Option<(&str, &str)> {
     let mut parts = arn.strip_prefix("arn:")?.splitn(5, ':');
     Some((parts.nth(1)?, parts.nth(2)?))
@@ -36,7 +36,7 @@ pub fn split_arn(arn: &str) -> Option<(&str, &str)> {
 // === impl Event ===
 
 impl Event<'_> {
-    /// As JSON.
+    /// Renders the event as JSON.
     pub fn to_json(&self, scope: &Scope) -> String {
         let time = prost_types::Timestamp { nanos: 0, ..self.time.to_message() };
         format!(

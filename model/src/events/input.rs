@@ -1,6 +1,7 @@
-//! How a target's input is made from an event. Source: EventBridge user guide, "Input transformation".
+//! Builds a target's input from an event. Source: EventBridge user guide, "Input transformation".
 //!
-//! A value is always inserted as JSON, or escaped within a string, so an event cannot change the structure of a template.
+//! A value is always inserted as JSON, or escaped within a string, so an event cannot change the structure of a
+//! template.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,32 +13,32 @@ use serde_json::Value;
 use super::limits::{BATCH_BYTES, INPUT_PATHS};
 use crate::core::time::Timestamp;
 
-/// The input of a target.
+/// Specifies how the input that a target receives is built from an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input {
-    /// The event itself.
+    /// The whole event, unchanged.
     Event,
-    /// This text.
+    /// A fixed text, whatever the event.
     Constant(String),
     /// The part of the event at this JSON path.
     Path(String),
-    /// An input transformer.
+    /// An input transformer: a template that is filled in with values from the event.
     Template {
-        /// The JSON path of each variable.
+        /// The JSON path that selects each template variable's value from the event.
         paths: BTreeMap<String, String>,
-        /// JSON, or several JSON strings, with `<variable>` in it.
+        /// The template: JSON, or several JSON strings, with `<variable>` placeholders.
         template: String,
     },
 }
 
-/// The values of the predefined variables.
+/// The values of the variables that EventBridge predefines for input transformers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Predefined<'a> {
-    /// `aws.events.rule-arn`.
+    /// The value of `aws.events.rule-arn`.
     pub rule_arn: &'a str,
-    /// `aws.events.rule-name`.
+    /// The value of `aws.events.rule-name`.
     pub rule_name: &'a str,
-    /// `aws.events.event.ingestion-time`.
+    /// The value of `aws.events.event.ingestion-time`.
     pub ingested_at: Timestamp,
 }
 
@@ -51,7 +52,7 @@ enum Step<'a> {
 // === impl Input ===
 
 impl Input {
-    /// Checks the input of a rule's target.
+    /// Validates the input settings of a rule's target.
     pub fn check(&self) -> Result<(), String> {
         match self {
             Self::Event => Ok(()),
@@ -77,7 +78,8 @@ impl Input {
         }
     }
 
-    /// The input for an event. A path that the event lacks is `null`, or empty within a string.
+    /// Builds the target's input from an event. A path that the event lacks yields `null`, or an empty text within a
+    /// string.
     pub fn render<'a>(&'a self, event: &'a str, predefined: Predefined<'_>) -> Result<Cow<'a, str>, String> {
         let parsed = || {
             serde_json::from_str::<Value>(event).map_err(|error| format!("The event is not JSON: {error}"))
@@ -119,7 +121,8 @@ impl Predefined<'_> {
     }
 }
 
-/// The value of an HTTP parameter: the text itself, or what it selects from the event if it is a JSON path.
+/// Returns the value of an HTTP parameter: the value that `text` selects from the event if it is a JSON path, and
+/// otherwise `text` itself.
 pub fn parameter(text: &str, event: &Value) -> String {
     let selected = text.starts_with("$.").then(|| select(text, event).ok()).flatten();
     selected.map_or_else(|| text.to_owned(), |value| plain(&value))
@@ -158,7 +161,7 @@ fn steps(path: &str) -> Result<Vec<Step<'_>>, String> {
     Ok(steps)
 }
 
-/// A path with a wildcard selects an array.
+/// Returns the value at a JSON path in the event. A path with a wildcard selects an array.
 fn select(path: &str, event: &Value) -> Result<Value, String> {
     let steps = steps(path)?;
     let mut found = vec![event];
@@ -180,7 +183,8 @@ fn select(path: &str, event: &Value) -> Result<Value, String> {
     Ok(if is_list { found.collect() } else { found.next().unwrap_or_default() })
 }
 
-/// `lookup` returns `None` for text in angle brackets that is no variable.
+/// Replaces the `<variable>` placeholders of a template. `lookup` returns `None` for text in angle brackets that is not
+/// a variable.
 fn fill(template: &str, lookup: impl Fn(&str) -> Result<Option<Value>, String>) -> Result<String, String> {
     let (mut out, mut rest) = (String::new(), template);
     let (mut is_in_string, mut is_escaped) = (false, false);

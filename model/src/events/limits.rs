@@ -2,59 +2,67 @@
 
 use std::time::Duration;
 
-/// Buses besides the default one. More are rejected. Source: EventBridge quotas.
+/// The maximum number of event buses, not counting the default bus. Source: EventBridge quotas.
 pub const BUSES: usize = 100;
-/// Rules on all buses. More are rejected. The names of all of them fit into one log entry with the largest event.
+/// The maximum number of rules across all buses. It is low enough that all rule names fit into one log entry together
+/// with the largest event.
 pub const RULES: usize = 2_000;
-/// Targets of a rule. More are rejected. Source: EventBridge quotas.
+/// The maximum number of targets of a rule. Source: EventBridge quotas.
 pub const TARGETS: usize = 5;
-/// Connections, and API destinations. More are rejected.
+/// The maximum number of connections, and also of API destinations.
 pub const CONNECTIONS: usize = 500;
-/// The encoded parameters of a connection, or the encoded settings of a target. More is rejected.
+/// The maximum encoded size of a connection's parameters, or of a target's settings.
 pub const SETTINGS_BYTES: usize = 32 << 10;
-/// Entries of PutEvents. More are rejected. Source: EventBridge API.
+/// The maximum number of entries in a PutEvents request. Source: EventBridge API.
 pub const ENTRIES: usize = 10;
-/// One event as JSON. A larger entry fails.
+/// The maximum size of one event as JSON. A larger PutEvents entry fails.
 pub const EVENT_BYTES: usize = 256 << 10;
-/// All events of one PutEvents, and the input that a transformer produces. More is an error. Source: EventBridge API.
+/// The maximum total size of the events in a PutEvents request, and of the input that a transformer produces. Source:
+/// EventBridge API.
 pub const BATCH_BYTES: usize = 1 << 20;
 
-/// An event pattern. A longer one is rejected. Source: EventBridge API.
+/// The maximum length of an event pattern. Source: EventBridge API.
 pub const PATTERN_CHARACTERS: usize = 4_096;
-/// Levels of objects in a pattern. A deeper one is rejected.
+/// The maximum nesting depth of objects in an event pattern.
 pub const PATTERN_DEPTH: usize = 32;
-/// Comparisons for one rule and one event. Beyond them the event is dropped for that rule, which counts and reports it.
+/// The maximum number of comparisons for matching one event against one rule. Beyond it, the event is dropped for that
+/// rule, which counts and reports the drop.
 pub const MATCH_STEPS: usize = 100_000;
-/// Variables of an input transformer. More are rejected. Source: EventBridge API.
+/// The maximum number of variables of an input transformer. Source: EventBridge API.
 pub const INPUT_PATHS: usize = 100;
 
-/// Berth's own events that wait to be matched. Newer ones are dropped and counted.
+/// The maximum number of Berth's own events in the inbox. Further events are dropped and counted.
 pub const INBOX_EVENTS: usize = 50_000;
-/// Events of PutEvents that wait to be matched. Beyond it the call is throttled.
+/// The maximum total size of the custom events in the inbox. Beyond it, PutEvents is throttled.
 pub const INBOX_BYTES: usize = 16 << 20;
-/// All pending deliveries. A delivery that does not fit is dropped and counted.
+/// The maximum total size of all pending deliveries. A delivery that does not fit is dropped and counted.
 pub const OUTBOX_BYTES: usize = 64 << 20;
-/// One target's queue grows only while the free space is this many times its size, so stuck targets leave room for others.
+/// A target's queue may grow only while the outbox's free space is at least this many times the queue's size, so that
+/// stuck targets leave room for others.
 pub const OUTBOX_RESERVE: usize = 4;
-/// What a stored event or delivery is counted as, besides its texts.
+/// The fixed size that each stored event or delivery counts towards the limits, in addition to its texts.
 pub const OVERHEAD_BYTES: usize = 512;
-/// The stored message of a failure. A longer one is cut.
+/// The maximum length of a stored delivery error message. A longer one is truncated.
 pub const ERROR_CHARACTERS: usize = 512;
 
-/// Retries of a delivery. Source: EventBridge API, `RetryPolicy`.
+/// The maximum and default number of retries of a delivery. Source: EventBridge API, `RetryPolicy`.
 pub const RETRIES: u32 = 185;
-/// The range of the maximum age of an event. Source: EventBridge API, `RetryPolicy`.
+/// The allowed values for the maximum age of an event. Source: EventBridge API, `RetryPolicy`.
 pub const AGE_SECONDS: std::ops::RangeInclusive<u32> = 60..=86_400;
-/// The longest wait between two attempts. With it, the default retries last about as long as the default age.
+/// The longest wait between two delivery attempts. With this cap, the default number of retries takes about as long as
+/// the default maximum event age.
 pub const LONGEST_BACKOFF: Duration = Duration::from_secs(480);
 
-/// Tasks in a chain in which each is started by an event of the one before. The next delivery is dropped.
+/// The maximum length of a chain of tasks in which each is started by an event of the previous one. A delivery that
+/// would extend the chain is dropped.
 pub const CHAIN_TASKS: u8 = 10;
-/// A chain of this many tasks is treated as a possible loop.
+/// The length from which a chain of rule-started tasks is treated as a possible loop.
 pub const LONG_CHAIN: u8 = 3;
-/// Deliveries to one task target in [`LOOP_WINDOW`] that its own rule's tasks or a long chain caused. More are dropped.
+/// The maximum number of possibly looping deliveries to one task target within [`LOOP_WINDOW`]: those caused by tasks
+/// of the target's own rule, or by a long chain. Further ones are dropped.
 pub const LOOP_DELIVERIES: u32 = 100;
-/// See [`LOOP_DELIVERIES`].
+/// The period over which [`LOOP_DELIVERIES`] is counted.
 pub const LOOP_WINDOW: Duration = Duration::from_secs(600);
-/// A target adds a failure to the history at most this often, so that it cannot displace other entries.
+/// The minimum interval between two failures of one target in the history, so that a failing target cannot displace
+/// other entries.
 pub const HISTORY_INTERVAL: Duration = Duration::from_secs(300);

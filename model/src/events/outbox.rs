@@ -1,6 +1,7 @@
-//! The outbox: deliveries that wait for an attempt, in one queue for each origin, and what became of earlier ones.
+//! The outbox: pending event deliveries, in one queue for each origin, and the outcomes of earlier deliveries.
 //!
-//! Any service's `apply` can enqueue. The leader attempts what is due and records the result, so delivery is at least once.
+//! Any service's `apply` can enqueue a delivery. The leader attempts the deliveries that are due and records the
+//! results, so delivery is at least once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,133 +15,135 @@ use super::target::Target;
 use crate::core::arn::Scope;
 use crate::core::time::Timestamp;
 
-/// All queues of a region.
+/// The delivery queues and delivery statuses of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outbox {
-    /// None is empty.
+    /// The queue of each origin that has pending deliveries. Empty queues are removed.
     queues: OrdMap<Origin, Queue>,
     statuses: OrdMap<Origin, Status>,
-    /// Of all queues.
+    /// The total size of the pending deliveries in all queues.
     bytes: usize,
 }
 
-/// Who sends a delivery. Its owner calls [`Outbox::forget`] when it is deleted.
+/// The sender of a delivery. The service that owns it calls [`Outbox::forget`] when the sender is deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Origin {
-    /// One target of a rule, by its id.
+    /// One target of an EventBridge rule. `target` is the target's id.
     Rule { rule: RuleKey, target: String },
     /// A schedule of EventBridge Scheduler.
     Schedule { group: String, name: String },
     /// The SNS subscription with this ARN.
     Subscription(String),
-    /// One action of an alarm.
+    /// One URL action of a CloudWatch alarm.
     Alarm { name: String, url: String },
 }
 
-/// The pending deliveries of one origin.
+/// The pending event deliveries of one origin, such as a rule's target or a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
-    /// In the order in which they are due.
+    /// The pending deliveries, in the order in which they are due.
     pub pending: OrdMap<Slot, Arc<Delivery>>,
     next: u64,
     bytes: usize,
 }
 
-/// When a delivery is due, and a number that orders those of the same time.
+/// A delivery's position in its queue: the time at which it is due, and a sequence number that breaks ties.
 pub type Slot = (Timestamp, u64);
 
-/// One event on its way to one target.
+/// The pending delivery of one event to one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// The same in every attempt, and at most 64 ASCII characters: RunTask's `clientToken`, or a request header.
+    /// An idempotency token of at most 64 ASCII characters, the same in every attempt. It is sent as RunTask's
+    /// `clientToken`, or as a request header.
     pub token: String,
     /// The target as it was when the delivery was enqueued, so that a retry repeats the same request.
     pub target: Arc<Target>,
-    /// The text that the target's input is made from.
+    /// The event text from which the target's input is built.
     pub event: Arc<str>,
-    /// The maximum age counts from here.
+    /// The time from which the event's maximum age is measured.
     pub created_at: Timestamp,
-    /// Failed attempts.
+    /// The number of failed attempts so far.
     pub attempts: u32,
-    /// How many tasks that rules started led to the event.
+    /// The number of rule-started tasks in the chain that led to the event, for loop detection.
     pub hops: u8,
 }
 
-/// The result of an attempt.
+/// The result of a delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Attempt {
-    /// The target accepted it. These are the ARNs of the tasks that it started.
+    /// The target accepted the delivery. Holds the ARNs of any tasks that it started.
     Delivered(Vec<String>),
-    /// It failed, and is due again at this time.
+    /// The attempt failed, and the delivery will be retried at the given time.
     Retry(Problem, Timestamp),
-    /// It is given up.
+    /// The attempt failed, and the delivery will not be retried.
     Failed(Problem),
 }
 
-/// Why an attempt failed, or was not made.
+/// The reason why a delivery attempt failed, or was not made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// An AWS error code, or one of Berth's such as `OutboxFull`.
     pub code: String,
-    /// For people.
+    /// A human-readable description of the problem.
     pub message: String,
 }
 
-/// What became of an origin's deliveries.
+/// The delivery statistics and latest error of one origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Accepted by the target.
+    /// The number of deliveries that the target accepted.
     pub delivered: u64,
-    /// Given up.
+    /// The number of deliveries that failed permanently.
     pub failed: u64,
-    /// Never attempted.
+    /// The number of deliveries that were dropped without an attempt.
     pub dropped: u64,
-    /// When the last one was delivered.
+    /// The time of the last successful delivery.
     pub delivered_at: Option<Timestamp>,
-    /// The last failed attempt or drop.
+    /// The time and reason of the last failed attempt or dropped delivery.
     pub last_problem: Option<(Timestamp, Problem)>,
-    /// Whether nothing was delivered since.
+    /// Whether no delivery has succeeded since `last_problem`.
     pub is_failing: bool,
-    /// When a problem was last added to the history.
+    /// The time at which a delivery problem was last added to the history, for rate limiting.
     pub(super) noted_at: Option<Timestamp>,
-    /// Deliveries that may be part of a loop: when the current window began, and their number in it.
+    /// The start of the current loop detection window, and the number of possibly looping deliveries in it.
     pub(super) repeats: Option<(Timestamp, u32)>,
 }
 
 // === impl Outbox ===
 
 impl Outbox {
-    /// Whether nothing is stored.
+    /// Returns whether the outbox has no queues and no statuses.
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.statuses.is_empty()
     }
 
-    /// The queues that have deliveries.
+    /// Returns the queues of the origins that have pending deliveries.
     pub fn queues(&self) -> &OrdMap<Origin, Queue> {
         &self.queues
     }
 
-    /// The statuses of all origins that have sent something.
+    /// Returns the delivery status of every origin that has had a delivery.
     pub fn statuses(&self) -> &OrdMap<Origin, Status> {
         &self.statuses
     }
 
-    /// What became of an origin's deliveries, if it had any.
+    /// Returns an origin's delivery status, or `None` if it has had no deliveries.
     pub fn status(&self, origin: &Origin) -> Option<&Status> {
         self.statuses.get(origin)
     }
 
-    /// How many deliveries of an origin are pending.
+    /// Returns the number of an origin's pending deliveries.
     pub fn pending(&self, origin: &Origin) -> usize {
         self.queues.get(origin).map_or(0, |queue| queue.pending.len())
     }
 
-    /// Whether the delivery with this token is pending. It searches the origin's queue.
+    /// Returns whether the delivery with this token is pending, by a linear search of the origin's queue.
     pub fn contains(&self, origin: &Origin, token: &str) -> bool {
         self.queues.get(origin).is_some_and(|queue| queue.pending.values().any(|it| it.token == token))
     }
 
-    /// Adds a delivery that is due at `due_at`. If there is no room, it is counted as dropped.
+    /// Adds a delivery that is due at `due_at`. If the outbox is full, counts the delivery as dropped and returns an
+    /// error.
     pub fn enqueue(&mut self, origin: &Origin, delivery: Delivery, due_at: Timestamp) -> Result<(), Problem> {
         let queued = self.queues.get(origin).map_or(0, |queue| queue.bytes);
         if self.bytes + delivery.bytes() + queued * OUTBOX_RESERVE > OUTBOX_BYTES {
@@ -158,7 +161,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Removes an origin's status and its deliveries, and returns those.
+    /// Removes an origin's status and its pending deliveries, and returns the deliveries.
     pub fn forget(&mut self, origin: &Origin) -> Vec<Arc<Delivery>> {
         self.forget_status(origin);
         let Some(queue) = self.queues.remove(origin) else { return Vec::new() };
@@ -166,12 +169,13 @@ impl Outbox {
         queue.pending.values().cloned().collect()
     }
 
-    /// Removes an origin's status. Its pending deliveries are still made.
+    /// Removes an origin's status. Its pending deliveries are still attempted.
     pub fn forget_status(&mut self, origin: &Origin) {
         self.statuses.remove(origin);
     }
 
-    /// Records an attempt, and returns its delivery. A result that was recorded already changes nothing.
+    /// Records the result of an attempt, and returns its delivery. Returns `None` and changes nothing if the result was
+    /// already recorded.
     pub(super) fn settle(
         &mut self,
         origin: &Origin,
@@ -224,7 +228,7 @@ impl Outbox {
 // === impl Origin ===
 
 impl Origin {
-    /// The service principal that assumes the target's role.
+    /// Returns the service principal that assumes the target's role.
     pub fn principal(&self) -> &'static str {
         match self {
             Self::Rule { .. } => "events.amazonaws.com",
@@ -234,7 +238,8 @@ impl Origin {
         }
     }
 
-    /// `aws:SourceArn` in trust and resource policies. As on AWS, that of a schedule is its group.
+    /// Returns the origin's `aws:SourceArn` for trust and resource policies. As on AWS, a schedule uses the ARN of its
+    /// schedule group.
     pub fn source_arn(&self, scope: &Scope) -> String {
         let Scope { partition, region, account } = scope;
         match self {
@@ -251,17 +256,17 @@ impl Origin {
 // === impl Delivery ===
 
 impl Delivery {
-    /// A delivery that was not attempted yet.
+    /// Creates a delivery that has not been attempted yet.
     pub fn new(token: String, target: Arc<Target>, event: Arc<str>, now: Timestamp) -> Self {
         Self { token, target, event, created_at: now, attempts: 0, hops: 0 }
     }
 
-    /// No attempt starts after this time.
+    /// Returns the time after which no further attempt of this delivery starts.
     pub fn expires_at(&self) -> Timestamp {
         self.created_at.plus(Duration::from_secs(self.target.retry.max_age_seconds.into()))
     }
 
-    /// Its share of a snapshot, in which nothing is shared.
+    /// Returns the delivery's size in a snapshot, where its event and target are not shared with other deliveries.
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.event.len() + self.target.bytes()
     }
@@ -270,7 +275,7 @@ impl Delivery {
 // === impl Problem ===
 
 impl Problem {
-    /// Cuts both texts to the length that is stored.
+    /// Creates a problem, truncating the code and the message to the maximum stored length.
     pub fn new(code: &str, message: &str) -> Self {
         let cut = |text: &str| text.chars().take(ERROR_CHARACTERS).collect();
         Self { code: cut(code), message: cut(message) }

@@ -1,7 +1,8 @@
-//! Event patterns. Source: EventBridge user guide, "Comparison operators for use in event patterns".
+//! EventBridge event patterns. Source: EventBridge user guide, "Comparison operators for use in event patterns".
 //!
-//! All fields of a pattern must match, and any value of a field. Fields below an array of objects must match within one
-//! element. Nothing is expanded, so `$or` costs no more than its text, and every match has a budget of steps.
+//! An event matches if every field of the pattern matches, and a field matches if any of its values does. Fields below
+//! an array of objects must match within one element. `$or` is not expanded into combinations, so it costs no more than
+//! its text, and every match has a budget of steps.
 
 use serde_json::{Map, Value};
 
@@ -19,11 +20,11 @@ use fields::Node;
 pub use index::{Index, Matches};
 use matcher::Matcher;
 
-/// A parsed pattern.
+/// A parsed event pattern.
 #[derive(Clone, Debug)]
 pub struct Pattern(Object);
 
-/// Why a text is not a pattern.
+/// The error for a text that is not a valid event pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Mistake(String);
@@ -31,7 +32,7 @@ pub struct Mistake(String);
 #[derive(Clone, Debug, Default)]
 struct Object {
     fields: Vec<(String, Field)>,
-    /// `$or`. Empty if there is none.
+    /// The alternatives of `$or`. Empty if the object has no `$or`.
     any_of: Vec<Object>,
 }
 
@@ -41,13 +42,13 @@ enum Field {
     Object(Object),
 }
 
-/// The steps that a match has left.
+/// The number of comparison steps that a pattern match may still take.
 struct Budget(usize);
 
 // === impl Pattern ===
 
 impl Pattern {
-    /// Reads the JSON of a pattern.
+    /// Parses an event pattern from JSON.
     pub fn parse(text: &str) -> Result<Self, Mistake> {
         if text.chars().count() > PATTERN_CHARACTERS {
             return Err(Mistake(format!("A pattern can have at most {PATTERN_CHARACTERS} characters")));
@@ -59,12 +60,13 @@ impl Pattern {
         Object::parse(fields, 1).map(Self)
     }
 
-    /// Whether an event matches. `None` if deciding it takes too many steps.
+    /// Returns whether an event matches the pattern, or `None` if deciding that exceeds the step limit.
     pub fn matches(&self, event: &Fields<'_>) -> Option<bool> {
         self.0.matches(Some(event), &mut Budget(MATCH_STEPS))
     }
 
-    /// The bits of the kinds of Berth's events that could match, by their `source` and `detail-type`.
+    /// Returns the bit set of the kinds of Berth's own events that could match the pattern, judging by their `source`
+    /// and `detail-type`.
     pub fn kinds(&self) -> u32 {
         let possible = Kind::ALL.into_iter().filter(|kind| {
             let (source, detail_type) = kind.names();
@@ -94,18 +96,19 @@ impl Object {
                 object.any_of = branches.iter().map(parse).collect::<Result<_, _>>()?;
                 continue;
             }
-            // `a.b` is short for `b` within `a`.
+            // The key `a.b` is shorthand for the field `b` within the object `a`.
             let mut names = key.rsplit('.').map(str::to_owned);
             let innermost = (names.next().unwrap_or_default(), Field::parse(key, value, depth)?);
             let wrap = |inner, name| (name, Field::Object(Self { fields: vec![inner], any_of: Vec::new() }));
             object.fields.push(names.fold(innermost, wrap));
         }
-        // Plain values are the cheapest to compare, and decide most events.
+        // Compare plain values before nested objects: they are the cheapest to compare, and decide most events.
         object.fields.sort_by_key(|(_, field)| matches!(field, Field::Object(_)));
         Ok(object)
     }
 
-    /// `event` is `None` where the event has no object.
+    /// Returns whether this pattern object matches, or `None` if the budget runs out. `event` is `None` if the event
+    /// has no object at this position.
     fn matches(&self, event: Option<&Fields<'_>>, budget: &mut Budget) -> Option<bool> {
         for (name, field) in &self.fields {
             budget.spend(1)?;
@@ -116,7 +119,8 @@ impl Object {
         if self.any_of.is_empty() { Some(true) } else { any(&self.any_of, |it| it.matches(event, budget)) }
     }
 
-    /// Whether an event with these top-level texts could match. `None` stands for any text.
+    /// Returns whether an event with the `known` top-level string fields could match. A value of `None` stands for any
+    /// string.
     fn allows(&self, known: &[(&str, Option<&str>)]) -> bool {
         let allows = |(name, field): &(String, Field)| {
             let text = known.iter().find(|it| it.0 == name).and_then(|it| it.1);
@@ -171,7 +175,7 @@ impl Budget {
     }
 }
 
-/// As `Iterator::any`, and `None` as soon as a test is.
+/// Works like `Iterator::any`, but returns `None` as soon as `test` does.
 fn any<T>(items: &[T], mut test: impl FnMut(&T) -> Option<bool>) -> Option<bool> {
     for item in items {
         if test(item)? {

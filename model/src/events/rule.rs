@@ -1,4 +1,4 @@
-//! Buses, and rules with their targets.
+//! EventBridge event buses, and rules with their targets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,89 +17,82 @@ use crate::core::wire::Wire;
 /// An event bus.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Bus {
-    /// As it was given.
     pub description: Option<String>,
-    /// As it was given. Its level is `OFF`.
+    /// The log configuration from the request. Its level is always `OFF`, because bus logging is not supported.
     pub log_config: Option<Wire<pb::LogConfig>>,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
-    /// The default bus has none.
+    /// The creation time. `None` for the default bus.
     pub created_at: Option<Timestamp>,
-    /// The default bus has none.
+    /// The time of the last update. `None` for the default bus.
     pub updated_at: Option<Timestamp>,
 }
 
 /// Identifies a rule in a region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RuleKey {
-    /// The name of its bus.
+    /// The name of the rule's event bus.
     pub bus: String,
-    /// Its name.
     pub name: String,
 }
 
-/// A rule.
+/// An EventBridge rule with its targets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
-    /// Its bus and name.
     pub key: RuleKey,
-    /// What PutRule replaces.
+    /// The settings that PutRule replaces.
     pub spec: RuleSpec,
-    /// When it was created, last enabled, or given another schedule. A rate counts from here.
+    /// The time at which the rule was created, last enabled, or given another schedule. A `rate(...)` schedule counts
+    /// from this time.
     pub scheduled_since: Timestamp,
-    /// By id.
+    /// The rule's targets, keyed by target id.
     pub targets: BTreeMap<String, RuleTarget>,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
 }
 
-/// The settings of a rule. Texts are stored as they were given.
+/// The settings of a rule. The pattern and the schedule are stored exactly as they were given.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSpec {
-    /// A valid event pattern.
+    /// The event pattern, as validated JSON text.
     pub pattern: Option<String>,
-    /// A valid `rate(...)` or `cron(...)`.
+    /// The schedule expression: a valid `rate(...)` or `cron(...)`.
     pub schedule: Option<String>,
-    /// Whether it matches events and fires.
+    /// Whether the rule matches events and fires on its schedule.
     pub is_enabled: bool,
-    /// For people.
     pub description: Option<String>,
-    /// It has no effect: each target has its own role.
+    /// The rule's role. It is stored but has no effect, because each target has its own role.
     pub role_arn: Option<String>,
-    /// The bits of the kinds of Berth's events that the pattern could match.
+    /// A bit set of the kinds of Berth's own events that the pattern could match.
     pub kinds: u32,
 }
 
 /// One target of a rule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RuleTarget {
-    /// As it was given.
+    /// The target as it was given in PutTargets.
     pub spec: Wire<pb::Target>,
-    /// What deliveries use.
+    /// The parsed form of the target, which deliveries use.
     pub target: Arc<Target>,
 }
 
 // === impl RuleKey ===
 
 impl RuleKey {
-    /// The key of this rule of this bus.
     pub fn new(bus: &str, name: &str) -> Self {
         Self { bus: bus.to_owned(), name: name.to_owned() }
     }
 
-    /// The ARN of the rule.
     pub fn arn(&self, scope: &Scope) -> String {
         arn(scope, &format!("rule/{self}"))
     }
 
-    /// The origin of the deliveries to one of its targets.
+    /// Returns the outbox origin for deliveries to the rule's target with the id `target`.
     pub fn origin(&self, target: &str) -> Origin {
         Origin::Rule { rule: self.clone(), target: target.to_owned() }
     }
 }
 
 impl std::fmt::Display for RuleKey {
-    /// `NAME` on the default bus, and `BUS/NAME` on another.
+    /// Formats the key as `NAME` for a rule on the default bus, and as `BUS/NAME` otherwise.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.bus != DEFAULT_BUS {
             write!(out, "{}/", self.bus)?;
@@ -111,12 +104,12 @@ impl std::fmt::Display for RuleKey {
 // === impl Rule ===
 
 impl Rule {
-    /// Whether an event can cause a delivery through it.
+    /// Returns whether an event can trigger the rule: it is enabled, and has a pattern and at least one target.
     pub fn is_listening(&self) -> bool {
         self.spec.is_enabled && self.spec.pattern.is_some() && !self.targets.is_empty()
     }
 
-    /// Each target, with the origin of its deliveries.
+    /// Returns each of the rule's targets, with the outbox origin of its deliveries.
     pub fn origins(&self) -> impl Iterator<Item = (Origin, &Arc<Target>)> {
         self.targets.iter().map(|(id, it)| (self.key.origin(id), &it.target))
     }

@@ -1,4 +1,4 @@
-//! Where a delivery goes, with which input and role, and how often it is retried.
+//! Delivery targets: the destination of an event, its input and role, and the retry policy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,79 +11,79 @@ use super::input::Input;
 use super::limits::{AGE_SECONDS, LONGEST_BACKOFF, RETRIES};
 use crate::core::error::{ApiError, Exception};
 
-/// The target of a rule, a schedule or a topic.
+/// The target of an EventBridge rule, a schedule or an SNS topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// What receives the input.
+    /// The resource that receives the delivery.
     pub destination: Destination,
-    /// How the input is made from the event.
+    /// Specifies how the target's input is built from the event.
     pub input: Input,
-    /// The role that the origin's service assumes. A task needs one.
+    /// The role that the sending service assumes for the delivery. Required for a RunTask destination.
     pub role_arn: Option<String>,
-    /// When a delivery is given up.
+    /// The limits on retries and event age, after which a delivery fails permanently.
     pub retry: Retry,
 }
 
-/// What receives a delivery.
+/// The resource or operation that receives a delivery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Destination {
-    /// RunTask. Unless the input is the whole event, it is the task's overrides.
+    /// An ECS RunTask call. Unless the input is the whole event, the input is used as the task's overrides.
     Task {
-        /// The ARN of the cluster.
+        /// The ARN of the ECS cluster in which to run the task.
         cluster: String,
-        /// A JSON object with the other fields of the request. See [`Destination::task`].
+        /// A JSON object with the other fields of the RunTask request. See [`Destination::task`].
         parameters: String,
     },
     /// The log group with this ARN.
     LogGroup(String),
-    /// The bus with this ARN. The input must be a complete event.
+    /// The event bus with this ARN. The input must be a complete event.
     Bus(String),
-    /// An API destination.
+    /// An EventBridge API destination, which is an HTTP endpoint.
     Api {
-        /// Its ARN.
+        /// The ARN of the API destination.
         arn: String,
-        /// Replace the asterisks in its URL.
+        /// The values that replace the asterisks in the API destination's URL.
         path: Vec<String>,
-        /// Added to the request.
+        /// Headers to add to the HTTP request.
         headers: BTreeMap<String, String>,
-        /// Added to the URL.
+        /// Query parameters to add to the URL.
         query: BTreeMap<String, String>,
     },
     /// The SNS topic with this ARN.
     Topic(String),
     /// The SNS subscription with this ARN.
     Subscriber(String),
-    /// Any operation, whose request is the input: a universal target of EventBridge Scheduler.
+    /// A call of any API operation, with the input as its request: a universal target of EventBridge Scheduler.
     Call {
-        /// Such as `arn:aws:scheduler:::aws-sdk:ecs:updateService`.
+        /// The universal target's ARN, such as `arn:aws:scheduler:::aws-sdk:ecs:updateService`.
         arn: String,
-        /// Botocore's name, such as `ecs`.
+        /// The service's name in botocore, such as `ecs`.
         service: String,
-        /// Such as `UpdateService`.
+        /// The operation's name, such as `UpdateService`.
         operation: String,
     },
-    /// A URL to which the input is posted as JSON: the action of an alarm.
+    /// A URL to which the input is posted as JSON. Used for the actions of alarms.
     Url(String),
 }
 
-/// A retry policy.
+/// The retry policy of a delivery target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
-    /// Attempts after the first.
+    /// The maximum number of attempts after the first.
     pub retries: u32,
-    /// No attempt starts later than this after the event.
+    /// The maximum age of an event. No attempt starts once the event is older.
     pub max_age_seconds: u32,
 }
 
 // === impl Target ===
 
 impl Target {
-    /// A target that receives the event as it is, without a role, with the default retries.
+    /// Creates a target that receives the event unchanged, with no role and the default retry policy.
     pub fn plain(destination: Destination) -> Self {
         Self { destination, input: Input::Event, role_arn: None, retry: Retry::default() }
     }
 
-    /// The length of its texts.
+    /// Returns the total length of the target's strings, which counts towards the outbox's size limit.
     pub(super) fn bytes(&self) -> usize {
         let pairs =
             |map: &BTreeMap<String, String>| map.iter().map(|(a, b)| a.len() + b.len()).sum::<usize>();
@@ -111,7 +111,8 @@ impl Target {
 // === impl Destination ===
 
 impl Destination {
-    /// RunTask in a cluster. Checks what can be checked without the task definition.
+    /// Creates a destination that calls RunTask in a cluster. Validates the parameters as far as possible without the
+    /// task definition.
     pub fn task(cluster_arn: &str, ecs: &pb::EcsParameters) -> Result<Self, ApiError> {
         let invalid = |text: &str| Err(ApiError::new(Exception::Validation, text));
         if ecs.task_definition_arn().is_empty() {
@@ -134,7 +135,7 @@ impl Destination {
         Ok(Self::Task { cluster: cluster_arn.to_owned(), parameters: request.to_string() })
     }
 
-    /// The ARN of what receives the input, or its URL.
+    /// Returns the destination's ARN, or its URL for [`Destination::Url`].
     pub fn arn(&self) -> &str {
         match self {
             Self::Task { cluster: arn, .. }
@@ -158,7 +159,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Reads `MaximumRetryAttempts` and `MaximumEventAgeInSeconds`.
+    /// Validates `MaximumRetryAttempts` and `MaximumEventAgeInSeconds`, and fills in their defaults.
     pub fn parse(retries: Option<i32>, max_age_seconds: Option<i32>) -> Result<Self, ApiError> {
         let read = |name: &str, given: Option<i32>, range: std::ops::RangeInclusive<u32>| match given {
             None => Ok(*range.end()),
@@ -173,7 +174,8 @@ impl Retry {
         })
     }
 
-    /// The wait after this many failed attempts: one second, doubled each time.
+    /// Returns the wait after this many failed attempts: one second at first, doubled each time up to
+    /// [`LONGEST_BACKOFF`].
     pub fn backoff(attempts: u32) -> Duration {
         Duration::from_secs(1 << attempts.saturating_sub(1).min(16)).min(LONGEST_BACKOFF)
     }
@@ -209,7 +211,7 @@ fn run_task(ecs: &pb::EcsParameters) -> Value {
     })
 }
 
-/// Removes null and empty fields, which tools send for settings that are not given.
+/// Removes null and empty fields from a JSON value. Tools send them for settings that are not set.
 fn prune(value: &mut Value) {
     if let Some(fields) = value.as_object_mut() {
         fields.values_mut().for_each(prune);

@@ -1,4 +1,4 @@
-//! From a change of the state to the inbox, and from there through the outbox.
+//! Tests of the event pipeline: from a state change to the inbox, and from there through the outbox.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ fn target(destination: Destination) -> command::Command {
     Command::PutTargets { key: key(), targets }.into()
 }
 
-/// A cluster with one instance, and the rule `r` with the target `t`.
+/// Returns a state machine with a cluster, one container instance, and the rule `r` with the target `t`.
 fn listening(pattern: &Value, destination: Destination) -> Machine {
     let mut machine = Machine::new();
     machine.register(fixture::instance(1, "a", 1 << 20, 1 << 20));
@@ -70,7 +70,7 @@ fn names(machine: &Machine) -> Vec<String> {
     machine.state.events.inbox.entries().values().map(|entry| name(&entry.fact)).collect()
 }
 
-/// The command of a router for which everything matches.
+/// Returns the `Route` command that the router would propose if every event in the inbox matched the rule.
 fn route(machine: &Machine) -> command::Command {
     let entries = machine.state.events.inbox.entries();
     let routed = |position: &_| Routed {

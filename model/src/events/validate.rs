@@ -1,4 +1,4 @@
-//! The operations of EventBridge, from a request to a command or a response.
+//! Validates EventBridge requests, and turns each into a command or a response.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(Exception::Validation, message)
 }
 
-/// Errors of shared code have ECS's exception.
+/// Converts an error of shared validation code, which uses ECS's exception, into EventBridge's validation error.
 fn as_validation(error: ApiError) -> ApiError {
     invalid(error.message)
 }
@@ -53,7 +53,7 @@ fn page_of<T>(
     Ok(bounds.cut(items, Order::Ascending, key))
 }
 
-/// `None` for a text that is absent or empty.
+/// Returns `text`, or `None` if it is empty, which is also how an absent field reads.
 fn given(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }

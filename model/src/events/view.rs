@@ -12,7 +12,8 @@ use super::{ApiDestination, Connection, DEFAULT_BUS, Rule, RuleKey, Tables, Tagg
 use crate::core::error::{ApiError, Exception};
 use crate::state::State;
 
-/// The indexed patterns of a region's buses. Each is built when it is first needed after a rule changed.
+/// A cache of the pattern index of each event bus in a region. An index is built when it is first needed after a rule
+/// has changed.
 #[derive(Debug, Default)]
 pub struct Indexes {
     rules: OrdMap<RuleKey, Arc<Rule>>,
@@ -22,7 +23,7 @@ pub struct Indexes {
 // === impl Indexes ===
 
 impl Indexes {
-    /// The index of the rules that listen on a bus.
+    /// Returns the pattern index of the rules that an event on `bus` can trigger.
     pub fn of(&mut self, bus: &str, view: &State) -> &Index {
         if !self.rules.ptr_eq(&view.events.rules) {
             *self = Self { rules: view.events.rules.clone(), by_bus: BTreeMap::new() };
@@ -41,45 +42,45 @@ impl Indexes {
 // === impl State ===
 
 impl State {
-    /// EventBridge and the outbox.
+    /// Returns the region's EventBridge state, including the outbox.
     pub fn events(&self) -> &Tables {
         &self.events
     }
 }
 
-/// A `ResourceNotFoundException`.
+/// Returns a `ResourceNotFoundException` for the resource `what`.
 pub(super) fn missing(what: impl std::fmt::Display) -> ApiError {
     ApiError::new(Exception::ResourceNotFound, format!("{what} does not exist."))
 }
 
-/// The rest of an ARN of this region after `kind`, such as `rule/`.
+/// Returns the part of an ARN after `kind`, such as `rule/`, or `None` if it is not such an ARN in this region.
 fn local<'a>(kind: &str, text: &'a str, view: &State) -> Option<&'a str> {
     let (service, resource) = split_arn(text)?;
     resource.strip_prefix(kind).filter(|_| service == "events" && view.scope().check(text).is_ok())
 }
 
-/// The name of the bus that a name, an ARN or nothing means. It need not exist.
+/// Resolves a bus name or ARN to a bus name. An empty reference means the default bus. The bus need not exist.
 pub fn bus_name<'a>(reference: &'a str, view: &State) -> &'a str {
     if reference.is_empty() { DEFAULT_BUS } else { local("event-bus/", reference, view).unwrap_or(reference) }
 }
 
-/// The name of a bus that exists.
+/// Resolves a bus name or ARN to a bus name, or returns an error if the bus does not exist.
 pub fn bus<'a>(reference: &'a str, view: &State) -> Result<&'a str, ApiError> {
     let name = bus_name(reference, view);
     if view.events.has_bus(name) { Ok(name) } else { Err(missing(format_args!("Event bus {name}"))) }
 }
 
-/// The ARN of the bus with this name.
+/// Returns the ARN of the named event bus.
 pub fn bus_arn(name: &str, view: &State) -> String {
     arn(view.scope(), &format!("event-bus/{name}"))
 }
 
-/// The key of the rule that a request names.
+/// Returns the key of the rule that a request names.
 pub fn key(bus: &str, name: &str, view: &State) -> RuleKey {
     RuleKey::new(bus_name(bus, view), name)
 }
 
-/// A rule that exists.
+/// Looks up a rule, or returns an error if the rule or its bus does not exist.
 pub fn rule<'a>(key: &RuleKey, view: &'a State) -> Result<&'a Rule, ApiError> {
     bus(&key.bus, view)?;
     view.events.rules.get(key).map(AsRef::as_ref).ok_or_else(|| {
@@ -88,7 +89,7 @@ pub fn rule<'a>(key: &RuleKey, view: &'a State) -> Result<&'a Rule, ApiError> {
     })
 }
 
-/// The bus or rule that an ARN names. It need not exist.
+/// Returns the bus or rule that an ARN names. The resource need not exist.
 pub fn tagged(arn: &str, view: &State) -> Result<Tagged, ApiError> {
     if let Some(name) = local("event-bus/", arn, view) {
         return Ok(Tagged::Bus(name.to_owned()));
@@ -98,14 +99,14 @@ pub fn tagged(arn: &str, view: &State) -> Result<Tagged, ApiError> {
     Ok(Tagged::Rule(RuleKey::new(bus, name)))
 }
 
-/// The connection with this name or ARN.
+/// Looks up a connection by name or ARN.
 pub fn connection<'a>(reference: &str, view: &'a State) -> Result<&'a Connection, ApiError> {
     let (name, id) = name_and_id("connection/", reference, view);
     let found = view.events.connections.get(name).filter(|it| id.is_none_or(|id| id == it.id));
     found.map(AsRef::as_ref).ok_or_else(|| missing(format_args!("Connection {reference}")))
 }
 
-/// The API destination with this name or ARN.
+/// Looks up an API destination by name or ARN.
 pub fn destination<'a>(reference: &str, view: &'a State) -> Result<&'a ApiDestination, ApiError> {
     let (name, id) = name_and_id("api-destination/", reference, view);
     let found = view.events.destinations.get(name).filter(|it| id.is_none_or(|id| id == it.id));
@@ -117,7 +118,8 @@ fn name_and_id<'a>(kind: &str, reference: &'a str, view: &State) -> (&'a str, Op
     rest.split_once('/').map_or((rest, None), |(name, id)| (name, Some(id)))
 }
 
-/// The deliveries to some targets of a rule, added up. The error is the newest of a target that is failing, or else of any.
+/// Returns the combined delivery status of a rule's targets `ids`. The reported error is the newest among the targets
+/// that are failing, or else the newest of any target.
 pub fn deliveries<'a>(
     key: &RuleKey,
     ids: impl IntoIterator<Item = &'a String>,

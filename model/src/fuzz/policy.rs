@@ -1,4 +1,4 @@
-//! What must hold for any text that is given as an IAM policy.
+//! Fuzz target: invariants that must hold for any text given as an IAM policy.
 
 use crate::iam::policy::{Attached, Caller, Context, Document, Kind, Policies, Request, evaluate};
 
@@ -31,7 +31,7 @@ pub fn policy(text: &str) -> bool {
                 assert!(error.column <= line.chars().count() + 1, "{error} in {text:?}");
             }
         }
-        // This token has no subject.
+        // The web identity token has no `sub` claim.
         let caller = Caller::Federated { provider_arn: "arn:aws:iam::1:oidc-provider/a" };
         assert!(
             !evaluate(&Request { caller, context: &Context::default(), ..request }, &policies).is_allowed()

@@ -1,4 +1,4 @@
-//! What has to hold for any metric math: evaluation ends within its budget, and paging does not change the result.
+//! Fuzz target for metric math: evaluation ends within its budget, and paging does not change the result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,14 @@ use crate::cloudwatch::page::{Cursor, Pages, Scan};
 use crate::cloudwatch::query::{self, Query, Range};
 use crate::core::time::Timestamp;
 
-/// Three metrics with a value in most minutes of the first day.
+/// A source of three test metrics, each with a value in most minutes of the first day.
 struct Samples;
 
-/// Data points by the position of their series. Values are bits, so that NaN equals itself.
+/// Data points by series index. Values are stored as `f64` bits, so that NaN equals itself.
 type Points = BTreeMap<usize, Vec<(Timestamp, u64)>>;
 
-/// Any text as expressions `e0;e1;...` over the metrics `m1` and `m2`. Returns whether they could be parsed.
+/// Evaluates `text` as expressions `e0;e1;...` over the metrics `m1` and `m2`, and checks that paging does not change
+/// the result. Returns whether the expressions could be parsed.
 pub fn queries(text: &str) -> bool {
     let Ok(queries) = parse(text) else { return false };
     let whole = pages(&queries, 10);
@@ -49,7 +50,7 @@ fn parse(text: &str) -> Result<Vec<Query>, String> {
     query::parse(&expressions.chain(metrics).collect::<Vec<_>>())
 }
 
-/// A request for one large page. Its range begins in the middle of a period.
+/// Builds a request for one large page, with a time range that begins in the middle of a period.
 fn pages(queries: &[Query], minutes: u64) -> Pages<'_> {
     let from = Timestamp::from_unix_ms(450_000);
     let range =

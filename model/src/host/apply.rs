@@ -34,7 +34,7 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
     }
 }
 
-/// A region has only its encrypted values to do with hosts and keys.
+/// Applies a host command to one region. Only `Reseal` is regional; other commands are rejected.
 pub(crate) fn apply_in_region(context: &mut Context<'_>, command: &Command) -> Reply {
     let Command::Reseal(values) = command else { return Err(not_regional()) };
     values.iter().for_each(|value| reseal_in_region(context.state, value));
@@ -69,7 +69,7 @@ fn bind(state: &mut Installation, id: &str, instance: InstanceId) -> Reply {
     if let Some(previous) = host.instance {
         state.hosts.owners.remove(&previous);
     }
-    // A revoked host that owned the instance no longer refers to it.
+    // If a revoked host owned the instance, clear that host's reference to it.
     let former = state.hosts.owners.insert(instance, host.id.clone());
     if let Some(former) = former.and_then(|former| state.hosts.hosts.get_mut(&former)) {
         Arc::make_mut(former).instance = None;
@@ -122,7 +122,8 @@ fn activate(context: &mut Context<'_, Installation>, generation: u32, keys: &[Ac
     APPLIED
 }
 
-/// No generation or time of the record changes: its value is the same.
+/// Replaces a ciphertext in an installation-wide record. The record's generation and timestamps stay unchanged, because
+/// the plaintext is the same.
 fn reseal(state: &mut Installation, value: &Resealed) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {
@@ -147,7 +148,7 @@ fn reseal(state: &mut Installation, value: &Resealed) {
     }
 }
 
-/// The same for the records of a region.
+/// Replaces a ciphertext in a regional record, as `reseal` does for installation-wide records.
 fn reseal_in_region(state: &mut State, value: &Resealed) {
     let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {

@@ -1,12 +1,13 @@
-//! Limits of hosts and join tokens. A request beyond one is rejected.
+//! Limits of hosts and join tokens. A request that exceeds a limit is rejected.
 
 use std::time::Duration;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// Hosts, including revoked ones that are still retained. It is also the highest use count of a token.
+/// The maximum number of hosts, including revoked ones that are still retained. Also the maximum number of uses of a
+/// join token.
 pub const HOSTS: u32 = 50_000;
-/// Join tokens that have not expired.
+/// The maximum number of unexpired join tokens.
 pub const TOKENS: usize = 10_000;
 /// The lifetime of a token if none is given.
 pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60 * 60);
@@ -14,11 +15,12 @@ pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60 * 60);
 pub const TOKEN_TTL: Duration = Duration::from_secs(366 * DAY);
 /// An expired token is listed for at least this long.
 pub const TOKEN_RETENTION: Duration = Duration::from_secs(DAY);
-/// A revoked host is listed for at least this long, and for as long as its instance is.
+/// A revoked host stays listed for at least this long, and for as long as its container instance is listed.
 pub const REVOKED_RETENTION: Duration = Duration::from_secs(7 * DAY);
-/// Covers requests that were signed just before a renewal, and a renewal whose response was lost.
+/// How long a host's previous key is accepted after a renewal. This covers requests that were signed just before the
+/// renewal, and a renewal whose response was lost.
 pub const PREVIOUS_KEY_GRACE: Duration = Duration::from_secs(10 * 60);
-/// Bytes of a host name or a description.
+/// The maximum length of a host name or a token description, in bytes.
 pub const TEXT_BYTES: usize = 255;
-/// Bytes of an Ed25519 public key.
+/// The length of an Ed25519 public key.
 pub const PUBLIC_KEY_BYTES: usize = 32;

@@ -1,4 +1,4 @@
-//! Requests about hosts and join tokens. `view` is always the state of the whole deployment.
+//! Validates requests about hosts and join tokens. `view` is always the state of the whole installation.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use crate::host::{self, Component, Host, JoinToken, PublicKey};
 use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
-/// What is stored of a token.
+/// The stored form of a join token: its id and hash.
 #[derive(Clone, Debug)]
 pub struct HashedToken {
-    /// Its public part.
+    /// The public part of the token.
     pub id: String,
     /// See [`JoinToken::hash`].
     pub hash: String,
 }
 
-/// CreateJoinToken.
+/// Validates a `CreateJoinToken` request.
 pub fn create_token(
     request: &pb::CreateJoinTokenRequest,
     (token, region): (&HashedToken, Option<&Region>),
@@ -61,15 +61,16 @@ pub fn create_token(
     Ok((token.clone(), command(host::Command::CreateToken(token))))
 }
 
-/// DeleteJoinToken.
+/// Validates a `DeleteJoinToken` request.
 pub fn delete_token(id: &str, view: &Installation) -> Accepted<()> {
-    // The text is not repeated: it may be a whole token.
+    // The error does not echo `id`, because the caller may have passed a whole token, including its secret.
     let missing = || ApiError::new(Exception::ResourceNotFound, "There is no join token with this id.");
     view.hosts().token(id).ok_or_else(missing)?;
     Ok(((), command(host::Command::DeleteToken(id.to_owned()))))
 }
 
-/// JoinHost. `id` is derived from the request's agent key. A host that exists needs no command and no valid token.
+/// Validates a `JoinHost` request. `id` is derived from the request's agent key. If the host already exists, returns
+/// `None` without checking the token.
 pub fn join(
     request: &pb::JoinHostRequest,
     (id, token): (&str, &HashedToken),
@@ -120,7 +121,8 @@ pub fn join(
     }))))
 }
 
-/// The session of a host's agent, for an instance in `cluster`. The command makes the host the instance's owner.
+/// Checks that a host's agent may open a session for `instance` in `cluster`. Returns the command that makes the host
+/// the instance's owner, or `None` if it already is.
 pub fn bind(
     id: &str,
     instance: InstanceId,
@@ -140,7 +142,7 @@ pub fn bind(
     Ok(Some(command(host::Command::Bind { host: id.to_owned(), instance })))
 }
 
-/// The renewal of a key. `is_signed_by` tells whether a public key signed the request.
+/// Validates the renewal of a host's key. `is_signed_by` returns whether a given public key signed the request.
 pub fn renew(
     (id, component): (&str, Component),
     key: &[u8],
@@ -162,7 +164,7 @@ pub fn renew(
     Ok(Some(command(host::Command::Renew { host: id.to_owned(), component, replaces, key })))
 }
 
-/// RevokeHost, by host id, instance id or name. Returns the host's id.
+/// Validates a `RevokeHost` request. `reference` is a host id, an instance id or a host name. Returns the host's id.
 pub fn revoke(reference: &str, view: &Installation) -> Decided<String> {
     let hosts = view.hosts();
     let by_id = hosts.host(reference).or_else(|| hosts.owner(reference.parse().ok()?)).map(AsRef::as_ref);
@@ -175,7 +177,7 @@ pub fn revoke(reference: &str, view: &Installation) -> Decided<String> {
     Ok((host.id.clone(), revoke))
 }
 
-/// The log's command for a change of hosts.
+/// Wraps a host command in a Raft log command.
 pub fn command(command: host::Command) -> Command {
     Command::Host(Box::new(command))
 }

@@ -1,4 +1,5 @@
-//! Who may act for an instance, whether a token can be used, and where the state has encrypted values.
+//! Queries on hosts: which host may act for an instance, whether a join token is usable, and where the state holds
+//! encrypted values.
 
 use crate::acm;
 use crate::core::error::{ApiError, Exception};
@@ -14,9 +15,9 @@ use crate::state::{Installation, State};
 /// An encrypted value.
 #[derive(Debug)]
 pub struct SealedValue<'a> {
-    /// Where it is.
+    /// The record that holds the value.
     pub record: SealedIn,
-    /// The associated data of its encryption.
+    /// The associated data (AAD) that the value was encrypted with.
     pub subject: String,
     /// The ciphertext.
     pub sealed: &'a [u8],
@@ -25,28 +26,29 @@ pub struct SealedValue<'a> {
 // === impl Installation ===
 
 impl Installation {
-    /// Hosts and join tokens.
+    /// Returns the tables of hosts and join tokens.
     pub fn hosts(&self) -> &Tables {
         &self.hosts
     }
 
-    /// An instance, in whichever region it is.
+    /// Looks up a container instance in all regions.
     pub fn instance_anywhere(&self, id: InstanceId) -> Option<&ContainerInstance> {
         self.region_of_instance(id)?.instance(id).map(AsRef::as_ref)
     }
 
-    /// Whether the cluster was ever restored or recovered. Only then can a host know more about a volume than the state.
+    /// Whether the installation was ever restored or recovered. Only then can a host have newer information about a
+    /// volume than the replicated state has.
     pub fn was_restored(&self) -> bool {
         self.restored_at.is_some()
     }
 }
 
-/// An `AccessDeniedException`.
+/// Returns an `AccessDeniedException`.
 pub fn denied(message: impl Into<String>) -> ApiError {
     ApiError::new(Exception::AccessDenied, message)
 }
 
-/// A host that exists and is not revoked.
+/// Returns the host with this id, or an error if it does not exist or is revoked.
 pub fn active<'a>(id: &str, view: &'a Installation) -> Result<&'a Host, ApiError> {
     match view.hosts.host(id) {
         Some(host) if host.revoked_at.is_none() => Ok(host),
@@ -87,12 +89,12 @@ pub fn check_binding(host: &Host, instance: InstanceId, view: &Installation) -> 
     }
 }
 
-/// The host that has this name and is not revoked. Names are unique, because load balancer targets can refer to them.
+/// Returns the unrevoked host with this name. Names are unique, because load balancer targets can refer to them.
 pub fn named<'a>(name: &str, view: &'a Installation) -> Option<&'a Host> {
     view.hosts.all().map(AsRef::as_ref).find(|host| host.name == name && host.revoked_at.is_none())
 }
 
-/// Checks that no host has this name.
+/// Checks that no unrevoked host has this name.
 pub fn check_name_is_free(name: &str, view: &Installation) -> Result<(), ApiError> {
     named(name, view).map_or(Ok(()), |other| {
         let text =
@@ -101,7 +103,7 @@ pub fn check_name_is_free(name: &str, view: &Installation) -> Result<(), ApiErro
     })
 }
 
-/// Checks that one more host may join with a token.
+/// Checks that a join token has not expired and has uses left.
 pub fn check_usable(token: &JoinToken, now: Timestamp) -> Result<(), ApiError> {
     if now >= token.expires_at {
         return Err(denied(format!("Join token {} has expired.", token.id)));
@@ -112,8 +114,8 @@ pub fn check_usable(token: &JoinToken, now: Timestamp) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Every encrypted value that commands for a region can re-seal. The home region has those of the installation too.
-/// `host::apply` has to know the same places.
+/// Returns every encrypted value that a `Reseal` command for `region` can replace. For the home region, this includes
+/// the installation-wide values. `host::apply` must handle the same kinds of record.
 pub fn sealed_values<'a>(
     installation: &'a Installation,
     region: &'a State,
@@ -174,7 +176,7 @@ fn of_region(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
     }))
 }
 
-/// The data keys of S3 objects and multipart uploads.
+/// Returns the encrypted data keys of S3 objects and multipart uploads.
 fn data_keys(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
     view.s3.buckets().flat_map(|(name, bucket)| {
         let objects = bucket.objects.iter().map(move |(key, object)| SealedValue {

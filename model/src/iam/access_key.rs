@@ -1,63 +1,63 @@
-//! Access keys: who may call.
+//! Access keys, which authenticate API callers.
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::time::Timestamp;
 
-/// A key pair by which a principal is known. The secret is sealed by whoever proposes it: the state never holds it in
-/// the clear.
+/// An access key id and secret that identify a principal. The secret is encrypted before the command is proposed, so
+/// the state never holds it in plaintext.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub struct AccessKey {
-    /// What the caller names itself by.
+    /// The access key id, which the caller sends with each request.
     pub id: String,
-    /// The secret, encrypted under the cluster's sealing key.
+    /// The secret, encrypted with the installation's sealing key.
     pub sealed_secret: Vec<u8>,
-    /// What it may do.
+    /// Determines which calls the key may make.
     pub role: Role,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Whether it opens anything.
     pub status: KeyStatus,
-    /// When it was last used, to within a few minutes.
+    /// When the key was last used, to within a few minutes.
     pub last_used_at: Option<Timestamp>,
-    /// What it is for, in the words of whoever made it.
+    /// The purpose of the key, as described by its creator.
     pub description: String,
     /// The name of the user that a key with [`Role::User`] belongs to.
     pub user: Option<String>,
-    /// When it stops working.
+    /// When the key expires. `None` for a permanent key.
     pub expires_at: Option<Timestamp>,
 }
 
-/// Whether a key opens anything.
+/// Whether an access key is enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyStatus {
-    /// It does.
     #[default]
     Active,
-    /// It does not, until it is enabled again.
+    /// Requests signed with the key are rejected until it is enabled again.
     Disabled,
 }
 
-/// What a principal may do.
+/// The kind of a principal, which determines the calls that it may make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// Everything a person or a tool may ask for.
+    /// May make every call that is meant for users and their tools.
     Admin,
-    /// What an agent needs: register, hold a session, push logs.
+    /// May make an agent's calls: register, keep a session open and push logs.
     Agent,
-    /// What a controller needs of another.
+    /// May make the calls that controllers make to each other.
     Peer,
-    /// What a proxy needs: its table, and the keys of certificates. No key in the state has it.
+    /// May make a proxy's calls: fetch the routing table and certificates' private keys. No stored access key has this
+    /// role.
     Proxy,
-    /// What a task may ask of its own cluster. No key has it: its credentials end by themselves and with the task.
+    /// May make the calls that a task is allowed in its own cluster. No access key has this role: a task's credentials
+    /// are temporary, and also end when the task stops.
     Task,
-    /// What the policies of an IAM user allow.
+    /// May make the calls that the IAM user's policies allow.
     User,
 }
 
-/// The stored form of a key. Versions before feature level 13 skip `user` and `expires_at`, and would take such a key for
-/// a permanent administrator. So it is stored with [`Role::User`], which they cannot decode, even if it has no user.
+/// The stored form of an access key. Versions before feature level 13 ignore `user` and `expires_at`, and would treat a
+/// key that has either as a permanent administrator key. Such a key is therefore stored with [`Role::User`], which
+/// those versions cannot decode, even if it has no user.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     id: String,
@@ -76,7 +76,7 @@ struct Stored {
 
 #[derive(Serialize, Deserialize)]
 struct Limits {
-    /// The real role.
+    /// The key's actual role, since `Stored::role` is always `User` for a limited key.
     role: Role,
     user: Option<String>,
     expires_at: Option<Timestamp>,
@@ -85,12 +85,12 @@ struct Limits {
 // === impl AccessKey ===
 
 impl AccessKey {
-    /// Whether it is enabled and has not expired.
+    /// Whether the key is enabled and has not expired.
     pub fn is_usable(&self, now: Timestamp) -> bool {
         self.status == KeyStatus::Active && self.expires_at.is_none_or(|at| now < at)
     }
 
-    /// Whether it belongs to a user or expires.
+    /// Whether the key belongs to a user or has an expiry time.
     pub fn is_limited(&self) -> bool {
         self.role == Role::User || self.user.is_some() || self.expires_at.is_some()
     }

@@ -1,4 +1,4 @@
-//! Roles and identity providers.
+//! Applies the commands for IAM roles and identity providers.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::state::Installation;
 pub(crate) mod access_key;
 pub(crate) mod entity;
 
-/// Void unless its generation is the next.
+/// Creates or replaces a role. Rejects the command as stale unless its generation is one more than the stored
+/// generation.
 pub(crate) fn put_role(context: &mut Context<'_, Installation>, role: &Role) -> Reply {
     let current = context.state.roles.get(&role.name).map_or(0, |known| known.generation);
     if role.generation != current + 1 {
@@ -25,7 +26,8 @@ pub(crate) fn delete_role(context: &mut Context<'_, Installation>, name: &str) -
     APPLIED
 }
 
-/// An update is rejected unless its generation is the next.
+/// Creates or updates an identity provider. Rejects an update as stale unless its generation is one more than the
+/// stored generation.
 pub(crate) fn put_provider(context: &mut Context<'_, Installation>, provider: &IdentityProvider) -> Reply {
     if let Some(seen) = provider.generation.checked_sub(1) {
         let known = context.state.identity_providers.get(&provider.place);

@@ -1,8 +1,8 @@
 //! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
 //!
 //! `built_in/aws.json` has the AWS managed policies that ECS users attach, reduced to the services that Berth has and
-//! extended by the `berth:` actions that correspond to them. Those of other services are there so that stacks can attach them.
-//! The others are the [presets](super::preset).
+//! extended by the corresponding `berth:` actions. Policies of other AWS services are included so that stacks can
+//! attach them. The remaining built-in policies are the [presets](super::preset).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -15,10 +15,10 @@ use crate::iam::entity::{Header, ManagedPolicy, Version};
 use crate::iam::policy::Document;
 use crate::iam::preset;
 
-/// The date that they report: 2025-01-01.
+/// The creation date that built-in policies report: 2025-01-01.
 const CREATED_AT: Timestamp = Timestamp::from_unix_ms(1_735_689_600_000);
 
-/// By name.
+/// The built-in policies, by name.
 static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
     let aws: BTreeMap<String, Value> =
         serde_json::from_str(include_str!("built_in/aws.json")).expect("a test reads the same file");
@@ -26,12 +26,12 @@ static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
     all.map(|policy| (policy.header.name.clone(), policy)).collect()
 });
 
-/// The policy of this name.
+/// Returns the built-in policy with this name.
 pub fn get(name: &str) -> Option<&'static ManagedPolicy> {
     POLICIES.get(name)
 }
 
-/// Every policy, by name.
+/// Returns all built-in policies, sorted by name.
 pub fn all() -> impl Iterator<Item = &'static ManagedPolicy> {
     POLICIES.values()
 }

@@ -1,7 +1,7 @@
 //! The commands for users, groups, managed policies and instance profiles.
 //!
-//! A `Put` carries the next generation of the entity, and a `Delete` the header that was seen. Either is rejected as
-//! stale if the entity has changed since, and the request is then validated again.
+//! A `Put` carries the next generation of the entity, and a `Delete` carries the header that validation read. Either is
+//! rejected as stale if the entity has changed since, and the request is then validated again.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,13 +12,13 @@ use crate::iam::entity::{Group, Header, InstanceProfile, ManagedPolicy, User};
 pub enum Command {
     /// Creates or replaces a user.
     PutUser(User),
-    /// Replaces the user of this name by one with another name. Its access keys follow.
+    /// Replaces the user with the given old name by the renamed user, and updates its access keys to the new name.
     RenameUser(String, User),
     /// Deletes a user that has no access keys.
     DeleteUser(Header),
     /// Creates or replaces a group.
     PutGroup(Group),
-    /// Replaces the group of this name by one with another name. Its users follow.
+    /// Replaces the group with the given old name by the renamed group, and updates its members to the new name.
     RenameGroup(String, Group),
     /// Deletes a group that has no users.
     DeleteGroup(Header),

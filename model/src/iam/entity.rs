@@ -1,4 +1,4 @@
-//! Users, groups, managed policies and instance profiles. Roles are older and are in the parent module.
+//! IAM users, groups, managed policies and instance profiles. Roles are defined in the parent module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,63 +9,58 @@ use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
 
-/// What every entity has.
+/// The fields that users, groups, managed policies and instance profiles have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// Unique among entities of its type, ignoring case.
     pub name: String,
     /// Starts and ends with a slash.
     pub path: String,
-    /// An entity that is created again under the same name has another id.
+    /// The unique id. An entity that is recreated with the same name gets a different id.
     pub id: String,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// Groups have none.
+    /// Always empty for groups.
     pub tags: BTreeMap<String, String>,
-    /// Counts its changes.
+    /// Incremented on every change.
     pub generation: Generation,
 }
 
-/// A person or a tool that has access keys.
+/// An IAM user: a person or a tool that has access keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Its name, id and tags.
     pub header: Header,
-    /// The ARNs of its managed policies.
+    /// The ARNs of the attached managed policies.
     pub attached: BTreeSet<String>,
-    /// Its inline policies, by name.
+    /// The inline policies, by name.
     pub inline: BTreeMap<String, Document>,
-    /// The ARN of its permissions boundary.
+    /// The ARN of the user's permissions boundary.
     pub boundary: Option<String>,
-    /// The names of its groups.
+    /// The names of the user's groups.
     pub groups: BTreeSet<String>,
 }
 
-/// Policies that several users share.
+/// An IAM group, whose policies apply to all its users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name and id.
     pub header: Header,
-    /// The ARNs of its managed policies.
+    /// The ARNs of the attached managed policies.
     pub attached: BTreeSet<String>,
-    /// Its inline policies, by name.
+    /// The inline policies, by name.
     pub inline: BTreeMap<String, Document>,
 }
 
 /// A policy that has an ARN and versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagedPolicy {
-    /// Its name, id and tags.
     pub header: Header,
-    /// Its description.
     pub description: String,
-    /// By number.
+    /// The policy's versions, by version number.
     pub versions: BTreeMap<u32, Version>,
-    /// The version in effect.
+    /// The number of the version in effect.
     pub default_version: u32,
-    /// The highest number that a version has ever had.
+    /// The highest version number assigned so far, including deleted versions.
     pub last_version: u32,
-    /// Whether it is part of Berth, like an AWS managed policy. Such policies are not stored.
+    /// Whether the policy ships with Berth, like an AWS managed policy. Built-in policies are not stored.
     #[serde(skip)]
     pub is_built_in: bool,
 }
@@ -73,27 +68,24 @@ pub struct ManagedPolicy {
 /// A version of a managed policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// The policy.
     pub document: Document,
-    /// When it was created.
     pub created_at: Timestamp,
 }
 
-/// A container for one role. It has no effect: hosts have credentials of their own.
+/// An IAM instance profile, which holds at most one role. It has no effect, because hosts have their own credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceProfile {
-    /// Its name, id and tags.
     pub header: Header,
     /// The name of the role.
     pub role: Option<String>,
 }
 
-/// The ARN of an entity. `kind` is `user`, `group`, `role`, `policy` or `instance-profile`.
+/// Formats the ARN of an IAM entity. `kind` is `user`, `group`, `role`, `policy` or `instance-profile`.
 pub fn arn(kind: &str, path: &str, name: &str, scope: &Scope) -> String {
     format!("arn:{}:iam::{}:{kind}{path}{name}", scope.partition, scope.account)
 }
 
-/// The account, path and name in the ARN of an entity of this kind.
+/// Splits an IAM ARN into account, path and name. Returns `None` if it is not an ARN of this `kind`.
 pub fn split_arn<'a>(kind: &str, arn: &'a str) -> Option<(&'a str, &'a str, &'a str)> {
     let (_partition, rest) = arn.strip_prefix("arn:")?.split_once(':')?;
     let (account, resource) = rest.strip_prefix("iam::")?.split_once(':')?;
@@ -105,7 +97,7 @@ pub fn split_arn<'a>(kind: &str, arn: &'a str) -> Option<(&'a str, &'a str, &'a 
 // === impl Header ===
 
 impl Header {
-    /// The ARN of an entity of this kind.
+    /// Returns the entity's ARN. `kind` is the resource type, such as `user`.
     pub fn arn(&self, kind: &str, scope: &Scope) -> String {
         arn(kind, &self.path, &self.name, scope)
     }
@@ -114,13 +106,13 @@ impl Header {
 // === impl ManagedPolicy ===
 
 impl ManagedPolicy {
-    /// Its ARN.
+    /// Returns the policy's ARN. A built-in policy has `aws` as its account.
     pub fn arn(&self, scope: &Scope) -> String {
         let account = if self.is_built_in { "aws" } else { &scope.account };
         format!("arn:{}:iam::{account}:policy{}{}", scope.partition, self.header.path, self.header.name)
     }
 
-    /// The version in effect.
+    /// Returns the document of the default version.
     pub fn document(&self) -> Option<&Document> {
         self.versions.get(&self.default_version).map(|version| &version.document)
     }

@@ -26,48 +26,47 @@ pub use decision::{Decision, Layer, Match};
 pub use evaluate::{Attached, Policies, Request, evaluate};
 pub use principal::Caller;
 
-/// What a policy is attached to, which determines the elements that its statements must have.
+/// The kind of a policy, which determines the elements that its statements must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A user, group or role. Permissions boundaries and session policies have the same form.
+    /// An identity-based policy of a user, group or role. Permissions boundaries and session policies have the same
+    /// form.
     Identity,
-    /// A role, to say who may assume it.
+    /// A role's trust policy, which determines who may assume the role.
     Trust,
-    /// A resource, such as a secret.
+    /// The policy of a resource, such as a secret.
     Resource,
-    /// A repository of images. Its statements may omit the resource.
+    /// The policy of an ECR repository. Its statements may omit `Resource`.
     Repository,
 }
 
-/// A policy as it was given, and its parsed form. Clones share both.
+/// A policy's original text and its parsed form. Clones share both.
 #[derive(Clone)]
 pub struct Document(Arc<Parsed>);
 
-/// A place in a document. Both numbers start at 1, and columns count characters.
+/// A position in a policy document. Both numbers start at 1, and columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The line.
     pub line: usize,
-    /// The column.
     pub column: usize,
 }
 
-/// The first mistake in a document.
+/// The first error in a policy document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct ParseError {
     /// The line, starting at 1.
     pub line: usize,
-    /// The character in that line, starting at 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong.
     pub message: String,
 }
 
 struct Parsed {
     text: Box<str>,
     statements: Result<Vec<Statement>, ParseError>,
-    /// Why the statements cannot be used as each [`Kind`]. Stored text does not say which kind it is.
+    /// For each [`Kind`], the error that makes the statements invalid as that kind of policy, if any. Stored text does
+    /// not record its kind.
     misuse: [Option<ParseError>; 4],
 }
 
@@ -81,7 +80,8 @@ impl Document {
         Ok(document)
     }
 
-    /// A document that is already stored, possibly by a version that checked less.
+    /// Loads a stored document, which an older version may have validated less strictly. Parse errors are retained in
+    /// the document instead of being returned.
     pub fn stored(text: &str) -> Self {
         let statements = parse::statements(text).map_err(|mistake| mistake.locate(text));
         let misuse = [Kind::Identity, Kind::Trust, Kind::Resource, Kind::Repository].map(|kind| {
@@ -91,22 +91,23 @@ impl Document {
         Self(Arc::new(Parsed { text: text.into(), statements, misuse }))
     }
 
-    /// The text, exactly as it was given.
+    /// Returns the policy text exactly as it was submitted.
     pub fn text(&self) -> &str {
         &self.0.text
     }
 
-    /// The size that IAM's quotas count: characters other than white space.
+    /// Returns the size that IAM's quotas count: the number of characters other than white space.
     pub fn size(&self) -> usize {
         self.text().chars().filter(|char| !char.is_whitespace()).count()
     }
 
-    /// The condition keys and variables that the document refers to.
+    /// Returns the condition keys and variables that the document refers to.
     pub fn context_keys(&self) -> impl Iterator<Item = &str> {
         self.0.statements.iter().flatten().flat_map(Statement::context_keys)
     }
 
-    /// Whether a resource policy allows every principal, without a condition that limits who or from where.
+    /// Whether a resource policy allows every principal, without a condition that restricts the caller or the request's
+    /// source.
     pub fn is_public(&self) -> bool {
         self.0.statements.iter().flatten().any(|one| one.effect == Effect::Allow && one.is_public())
     }

@@ -1,24 +1,26 @@
 //! The roles that `berth key create --role` offers, each as a built-in managed policy.
 //!
-//! A key with such a role belongs to an ordinary IAM user. If it is limited to a cluster, the user's tags name the
-//! cluster and the policy refers to them. The policies are not stored, so they follow the operations that Berth gains.
+//! A key with a preset role belongs to an ordinary IAM user. If the key is limited to a cluster, the user's tags name
+//! the cluster and the policy refers to those tags. The policies are not stored, so an upgrade of Berth extends them to
+//! its new operations.
 
 use serde_json::{Value, json};
 
 use crate::core::arn::Scope;
 use crate::iam::entity::User;
 
-/// The path of the users that are created with a key, and deleted with it.
+/// The IAM path of users that are created and deleted together with an access key.
 pub const PATH: &str = "/berth/keys/";
-/// The tag of a user that names its cluster. A secret, security group or load balancer with this tag belongs to it.
+/// The tag that names a user's cluster. A secret, security group or load balancer with this tag belongs to that
+/// cluster.
 pub const CLUSTER_TAG: &str = "berth:cluster";
-/// The tag of a user that names the region of its cluster.
+/// The tag that names the region of a user's cluster.
 pub const REGION_TAG: &str = "berth:region";
 
 const CLUSTER: &str = "${aws:PrincipalTag/berth:cluster}";
 const REGION: &str = "${aws:PrincipalTag/berth:region}";
 
-/// Each policy: its name, its role, and whether it is limited to a cluster.
+/// The preset policies, as (name, role, whether it is limited to one cluster).
 const POLICIES: [(&str, Preset, bool); 5] = [
     ("BerthViewer", Preset::Viewer, false),
     ("BerthDeployer", Preset::Deployer, false),
@@ -27,14 +29,14 @@ const POLICIES: [(&str, Preset, bool); 5] = [
     ("BerthClusterAdmin", Preset::Admin, true),
 ];
 
-/// Reading what is in a cluster.
+/// Actions that read the resources in a cluster.
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
     berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
     berth:ListJobs berth:DescribeJob";
 
-/// Reading what belongs to no cluster, except the values of secrets and parameters, and the versions of launch templates,
-/// whose user data may hold secrets.
+/// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template
+/// versions, whose user data may hold secrets.
 const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListTaskDefinition* \
     ecs:DescribeDaemonTaskDefinition ecs:ListDaemonTaskDefinitions \
     ecs:DescribeCapacityProviders ecs:ListAccountSettings acm:Describe* acm:List* application-autoscaling:Describe* \
@@ -53,54 +55,54 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
     scheduler:Get* scheduler:List* sns:Get* sns:List* \
     autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers";
 
-/// Changing services and tasks.
+/// Actions that change services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
     ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job";
 
-/// Creating what a service needs outside its cluster, and what has no owner.
+/// Actions that create resources which a service needs outside its cluster and which no cluster owns.
 const CREATE_SHARED: &str =
     "ecs:RegisterTaskDefinition logs:CreateLogGroup servicediscovery:CreateHttpNamespace";
 
-/// Creating what belongs to the cluster in its tag.
+/// Actions that create resources which belong to the cluster named in their `berth:cluster` tag.
 const CREATE_OWNED: &str = "ec2:CreateSecurityGroup elasticloadbalancing:CreateLoadBalancer \
     elasticloadbalancing:CreateTargetGroup secretsmanager:CreateSecret";
 
-/// Changing security groups and load balancers.
+/// Actions that change security groups and load balancers.
 const NETWORK: &str =
     "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* berth:*SecurityGroup";
 
-/// What only a deployer of all clusters may do.
+/// Actions that are allowed only for a deployer that is not limited to one cluster.
 const DEPLOY_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
     cloudwatch:*Alarm* codedeploy:* ecr:GetAuthorizationToken logs:PutRetentionPolicy logs:TagResource \
     scheduler:* secretsmanager:TagResource servicediscovery:* ssm:AddTagsToResource";
 
-/// Pushing, pulling and deleting images, but not sharing them or deleting their repository.
+/// Actions that push, pull and delete images. They exclude sharing images and deleting repositories.
 const IMAGES: &str = "ecr:CreateRepository ecr:BatchCheckLayerAvailability ecr:*LayerUpload ecr:UploadLayerPart \
     ecr:PutImage ecr:BatchGetImage ecr:GetDownloadUrlForLayer ecr:BatchDeleteImage ecr:BatchImportUpstreamImage \
     ecr:*LifecyclePolicy* ecr:TagResource";
 
-/// Reading and writing secrets and parameters, but not sharing them.
+/// Actions that read and write secrets and parameters. They exclude sharing them.
 const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
     ssm:*Parameter*";
 
-/// What the administrator of a cluster may do in addition. It cannot register hosts.
+/// Actions that a cluster's administrator has in addition to a deployer's. They exclude registering hosts.
 const OPERATE: &str = "ecs:CreateCluster ecs:UpdateCluster* ecs:DeleteCluster ecs:ExecuteCommand \
     ecs:UpdateContainerInstancesState ecs:PutAttributes ecs:DeleteAttributes ssm:StartSession berth:OpenConduit \
     berth:DrainInstances berth:*Volume berth:CancelVolumeOperation";
 
-/// A role of a key.
+/// A preset role for an access key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Preset {
-    /// Reads everything except secrets.
+    /// May read everything except secrets.
     Viewer,
-    /// Also deploys.
+    /// May deploy, in addition to what a viewer may do.
     Deployer,
-    /// Does everything, or operates one cluster.
+    /// May do everything or, if the key is limited to a cluster, operate that cluster.
     Admin,
 }
 
-/// The path and name of each policy, and its statements.
+/// Returns the path and name of each preset policy, with its statements.
 pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
     let entry = |(name, preset, is_limited): (&str, Preset, bool)| {
         (format!("/berth/{name}"), Value::Array(preset.statements(is_limited)))
@@ -108,7 +110,8 @@ pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
     POLICIES.into_iter().map(entry)
 }
 
-/// What a deployer of one cluster may do with resources that are outside clusters.
+/// Returns the statements that give a single-cluster deployer access to its resources outside the cluster, such as
+/// secrets and repositories.
 fn owned_resources() -> [Value; 5] {
     let tagged = |key: &str| Some(json!({"StringEquals": {format!("{key}/{CLUSTER_TAG}"): CLUSTER}}));
     let regional = format!("arn:*:*:{REGION}:*");
@@ -137,12 +140,12 @@ fn allow(sid: &str, actions: &[&str], resources: &[&str], condition: Option<Valu
 // === impl Preset ===
 
 impl Preset {
-    /// The role of this name.
+    /// Parses a role name: `viewer`, `deployer` or `admin`.
     pub fn named(name: &str) -> Option<Self> {
         [Self::Viewer, Self::Deployer, Self::Admin].into_iter().find(|preset| preset.name() == name)
     }
 
-    /// Its name in the CLI and the API.
+    /// Returns the role's name in the CLI and the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -151,13 +154,13 @@ impl Preset {
         }
     }
 
-    /// The ARN of its policy. An administrator of all clusters has none.
+    /// Returns the ARN of the role's policy, or `None` for an administrator of all clusters, which needs no policy.
     pub fn policy_arn(self, is_limited: bool, scope: &Scope) -> Option<String> {
         let (name, ..) = POLICIES.iter().find(|it| (it.1, it.2) == (self, is_limited))?;
         Some(format!("arn:{}:iam::aws:policy/berth/{name}", scope.partition))
     }
 
-    /// The role and cluster of a user that has a preset policy and no other.
+    /// Returns a user's preset role and cluster, or `None` unless a preset policy is the user's only policy.
     pub fn of<'a>(user: &'a User, scope: &Scope) -> Option<(Self, Option<&'a String>)> {
         if user.attached.len() != 1 || !user.inline.is_empty() || !user.groups.is_empty() {
             return None;
@@ -185,7 +188,7 @@ impl Preset {
             allow("Deploy", &[DEPLOY], &["*"], in_cluster()),
             allow("CreateShared", &[CREATE_SHARED], &["*"], None),
             allow("PassTaggedRoles", &["iam:PassRole"], &["*"], Some(passable)),
-            // Root on a host may be root on a controller.
+            // Deny host access, because a host may also run a controller, which root on that host could take over.
             json!({
                 "Sid": "NoHostAccess", "Effect": "Deny", "Action": "*", "Resource": "*",
                 "Condition": {"Bool": {"berth:host-access": "true"}},

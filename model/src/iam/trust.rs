@@ -1,4 +1,4 @@
-//! Web identities as callers of the policy evaluator: their claims are condition keys.
+//! Evaluates trust policies for web identities. The claims of the token become condition keys.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,23 @@ use crate::iam::policy::{Attached, Caller, Context, Document, Policies, Request,
 /// The action that a trust policy must allow.
 pub const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
-/// Claims are case-sensitive and condition keys are not, so a custom claim could otherwise pose as one of these.
+/// The standard OIDC claims. Claims are case-sensitive and condition keys are not, so these must be protected from
+/// custom claims that differ only in case.
 const STANDARD_CLAIMS: [&str; 5] = ["amr", "aud", "azp", "iss", "sub"];
 
-/// The holder of a verified token.
+/// A web identity: the holder of a verified OIDC token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visitor<'a> {
     /// The ARN of the identity provider.
     pub provider: &'a str,
-    /// Its URL without the scheme, which is the prefix of the condition keys.
+    /// The provider's URL without the scheme, which is the prefix of the condition keys.
     pub place: &'a str,
     /// The claims of the token, by name.
     pub claims: BTreeMap<String, Vec<String>>,
 }
 
-/// Whether a trust policy admits a web identity. `context` has the keys of the request, such as the time.
+/// Whether a trust policy allows a web identity to assume the role. `context` has the request's condition keys, such as
+/// the time.
 pub fn admits(document: &Document, visitor: &Visitor<'_>, context: Context) -> bool {
     let caller = Caller::Federated { provider_arn: visitor.provider };
     let request = Request { caller, action: ACTION, resource: "*", context: &visitor.context(context) };
@@ -32,7 +34,8 @@ pub fn admits(document: &Document, visitor: &Visitor<'_>, context: Context) -> b
 // === impl Visitor ===
 
 impl Visitor<'_> {
-    /// Adds the claims to the keys of a request. Of names that differ only in case, the one in lower case wins.
+    /// Adds the token's claims to a request's condition keys. If claim names differ only in case, the lower-case name
+    /// wins.
     pub fn context(&self, mut context: Context) -> Context {
         for (name, values) in &self.claims {
             let lower = name.to_lowercase();

@@ -25,7 +25,8 @@ pub mod service_linked;
 pub mod simulation;
 pub mod user;
 
-/// Characters of names and texts. Source: IAM API, `CreateRole`, `PutRolePolicy`, and IAM's quotas.
+/// Maximum lengths of names, descriptions and paths, in characters. Source: IAM API, `CreateRole`, `PutRolePolicy`, and
+/// IAM's quotas.
 const NAME_LENGTH: usize = 64;
 const LONG_NAME_LENGTH: usize = 128;
 const DESCRIPTION_LENGTH: usize = 1_000;
@@ -33,10 +34,10 @@ const PATH_LENGTH: usize = 512;
 /// The default and the highest `MaxItems`. Source: IAM API, `ListRoles`.
 const PAGE: i32 = 100;
 const LONGEST_PAGE: i32 = 1_000;
-/// How long sessions may last at most. Source: IAM API, `CreateRole`.
+/// The valid range of `MaxSessionDuration`, in seconds. Source: IAM API, `CreateRole`.
 const SESSION_S: std::ops::RangeInclusive<i32> = 3_600..=43_200;
 
-/// CreateRole.
+/// Validates a `CreateRole` request.
 pub fn create_role(
     request: &pb::CreateRoleRequest,
     view: &Installation,
@@ -62,13 +63,13 @@ pub fn create_role(
     Ok((role.name.clone(), Command::PutRole(Box::new(role))))
 }
 
-/// GetRole, and whatever else asks for one.
+/// Returns the role with this name, or a `NoSuchEntity` error.
 pub fn role<'a>(name: Option<&str>, view: &'a Installation) -> Result<&'a Role, ApiError> {
     let name = name.unwrap_or_default();
     view.role(name).ok_or_else(|| missing(format!("The role with name {name} cannot be found.")))
 }
 
-/// UpdateRole. What is not given is as it is for a new role, but for the description, which stays.
+/// Validates an `UpdateRole` request. Omitted fields keep their current values.
 pub fn update_role(request: &pb::UpdateRoleRequest, view: &Installation) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     if let Some(given) = &request.description {
@@ -80,7 +81,7 @@ pub fn update_role(request: &pb::UpdateRoleRequest, view: &Installation) -> Acce
     Ok(next(role))
 }
 
-/// UpdateRoleDescription.
+/// Validates an `UpdateRoleDescription` request.
 pub fn update_description(
     request: &pb::UpdateRoleDescriptionRequest,
     view: &Installation,
@@ -90,14 +91,14 @@ pub fn update_description(
     Ok((role.name.clone(), next(role).1))
 }
 
-/// UpdateAssumeRolePolicy.
+/// Validates an `UpdateAssumeRolePolicy` request.
 pub fn update_trust(request: &pb::UpdateAssumeRolePolicyRequest, view: &Installation) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     role.trust = document(request.policy_document(), Kind::Trust, TRUST_SIZE)?;
     Ok(next(role))
 }
 
-/// DeleteRole.
+/// Validates a `DeleteRole` request.
 pub fn delete_role(request: &pb::DeleteRoleRequest, view: &Installation) -> Accepted<()> {
     let role = role(request.role_name.as_deref(), view)?;
     check_no_policies(&role.attached, &role.inline)?;
@@ -107,7 +108,8 @@ pub fn delete_role(request: &pb::DeleteRoleRequest, view: &Installation) -> Acce
     Ok(((), Command::DeleteRole(role.name.clone())))
 }
 
-/// One page of items that are sorted by `key`. The marker is the key of the last item.
+/// Returns one page of `items`, which must be sorted by `key`. `marker` is the key of the last item of the previous
+/// page.
 pub fn page<T, K: AsRef<str>>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> K,
@@ -241,7 +243,7 @@ fn session_s(given: Option<i32>) -> Result<Option<u32>, ApiError> {
     }
 }
 
-/// Parses a policy that may have `size` characters besides white space.
+/// Parses a policy that may have at most `size` characters, not counting white space.
 fn document(text: &str, kind: Kind, size: usize) -> Result<Document, ApiError> {
     let bytes = size * WHITE_SPACE_FACTOR;
     let document = (text.len() <= bytes).then(|| Document::parse(text, kind)).transpose()?;

@@ -10,63 +10,59 @@ mod principal;
 // === impl Installation ===
 
 impl Installation {
-    /// The role of this name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name).map(AsRef::as_ref)
     }
 
-    /// Every role, by name.
+    /// Returns all roles, sorted by name.
     pub fn roles(&self) -> impl Iterator<Item = &Role> {
         self.roles.values().map(AsRef::as_ref)
     }
 
-    /// The role with exactly this ARN.
+    /// Returns the role with exactly this ARN, including the path.
     pub fn role_by_arn(&self, arn: &str) -> Option<&Role> {
         let (_, _, name) = split_arn("role", arn)?;
         self.role(name).filter(|role| self.role_arn(role) == arn)
     }
 
-    /// The ARN of a role.
     pub fn role_arn(&self, role: &Role) -> String {
         self.scope.role(&role.path, &role.name)
     }
 
-    /// The user of this name.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.iam.users.get(name).map(AsRef::as_ref)
     }
 
-    /// Every user, by name.
+    /// Returns all users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = &User> {
         self.iam.users.values().map(AsRef::as_ref)
     }
 
-    /// The ARN of a user.
     pub fn user_arn(&self, user: &User) -> String {
         user.header.arn("user", &self.scope)
     }
 
-    /// The access keys of a user, by id.
+    /// Returns a user's access keys, sorted by id.
     pub fn keys_of(&self, user: &str) -> impl Iterator<Item = &AccessKey> {
         self.access_keys().filter(move |key| key.user.as_deref() == Some(user))
     }
 
-    /// The IAM group of this name.
+    /// Returns the IAM group with this name.
     pub fn group(&self, name: &str) -> Option<&Group> {
         self.iam.groups.get(name).map(AsRef::as_ref)
     }
 
-    /// Every IAM group, by name.
+    /// Returns all IAM groups, sorted by name.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.iam.groups.values().map(AsRef::as_ref)
     }
 
-    /// The users in a group, by name.
+    /// Returns the users in a group, sorted by name.
     pub fn users_in(&self, group: &str) -> impl Iterator<Item = &User> {
         self.users().filter(move |user| user.groups.contains(group))
     }
 
-    /// The customer managed or built-in policy with this ARN.
+    /// Returns the customer managed or built-in policy with this ARN.
     pub fn policy_by_arn(&self, arn: &str) -> Option<&ManagedPolicy> {
         let (account, path, name) = split_arn("policy", arn)?;
         let policy = match account {
@@ -78,19 +74,19 @@ impl Installation {
         policy.filter(|policy| policy.header.path == path)
     }
 
-    /// Every customer managed policy, by name.
+    /// Returns all customer managed policies, sorted by name.
     pub fn customer_policies(&self) -> impl Iterator<Item = &ManagedPolicy> {
         self.iam.policies.values().map(AsRef::as_ref)
     }
 
-    /// The ARN of a managed policy, once for each role, user and group that it is attached to.
+    /// Returns the ARNs of attached managed policies, with one entry for each attachment to a role, user or group.
     pub fn policy_attachments(&self) -> impl Iterator<Item = &String> {
         let roles = self.roles().flat_map(|role| &role.attached);
         let users = self.users().flat_map(|user| &user.attached);
         roles.chain(users).chain(self.groups().flat_map(|group| &group.attached))
     }
 
-    /// The ARN of a managed policy, once for each role and user whose permissions boundary it is.
+    /// Returns the ARNs of permissions boundaries, with one entry for each role or user that has a boundary.
     pub fn boundary_uses(&self) -> impl Iterator<Item = &String> {
         self.roles().flat_map(|role| &role.boundary).chain(self.users().flat_map(|user| &user.boundary))
     }
@@ -100,22 +96,20 @@ impl Installation {
         self.policy_attachments().chain(self.boundary_uses()).any(|used| used == arn)
     }
 
-    /// The instance profile of this name.
     pub fn instance_profile(&self, name: &str) -> Option<&InstanceProfile> {
         self.iam.instance_profiles.get(name).map(AsRef::as_ref)
     }
 
-    /// Every instance profile, by name.
+    /// Returns all instance profiles, sorted by name.
     pub fn instance_profiles(&self) -> impl Iterator<Item = &InstanceProfile> {
         self.iam.instance_profiles.values().map(AsRef::as_ref)
     }
 
-    /// The identity provider with this URL, without the scheme.
+    /// Looks up an identity provider by its URL without the scheme.
     pub fn identity_provider(&self, place: &str) -> Option<&IdentityProvider> {
         self.identity_providers.get(place).map(AsRef::as_ref)
     }
 
-    /// Every identity provider.
     pub fn identity_providers(&self) -> impl Iterator<Item = &IdentityProvider> {
         self.identity_providers.values().map(AsRef::as_ref)
     }

@@ -1,4 +1,4 @@
-//! Log groups. What is in them is not in the state.
+//! Applies the commands for log groups and resource policies. Streams and events are not in the replicated state.
 
 use std::sync::Arc;
 

@@ -9,17 +9,18 @@ use berth_proto::logs::v1 as pb;
 use super::pattern::{Fields, Pattern, Selector};
 use crate::cloudwatch::metric::Metric;
 
-/// Source: CloudWatch Logs API, `MetricTransformation.dimensions`.
+/// The maximum number of dimensions of a metric filter. Source: CloudWatch Logs API, `MetricTransformation.dimensions`.
 const DIMENSIONS: usize = 3;
-/// Source: CloudWatch API, `Dimension.Value` and `MetricDatum.Value`.
+/// Limits of a dimension value's length and of a sample's magnitude. Source: CloudWatch API, `Dimension.Value` and
+/// `MetricDatum.Value`.
 const DIMENSION_BYTES: usize = 1_024;
 const HIGHEST: f64 = 1e108;
 
-/// A metric filter, ready to be applied.
+/// A compiled metric filter.
 #[derive(Clone, Debug)]
 pub struct Filter {
     pattern: Pattern,
-    /// Without dimensions.
+    /// The metric that the filter publishes to, without dimensions.
     metric: Metric,
     unit: String,
     value: Amount,
@@ -36,7 +37,7 @@ enum Amount {
 // === impl Filter ===
 
 impl Filter {
-    /// Compiles a filter. The error is a sentence for its author.
+    /// Compiles a metric filter. The error is a message for the user.
     pub fn new(filter: &pb::MetricFilter) -> Result<Self, String> {
         let [given] = filter.metric_transformations.as_slice() else {
             return Err("metricTransformations must have exactly one element.".to_owned());
@@ -74,17 +75,18 @@ impl Filter {
         })
     }
 
-    /// Its metric, without dimensions.
+    /// Returns the metric that the filter publishes to, without dimensions.
     pub fn metric(&self) -> &Metric {
         &self.metric
     }
 
-    /// The unit of its samples.
+    /// Returns the unit of the filter's samples.
     pub fn unit(&self) -> &str {
         &self.unit
     }
 
-    /// The dimensions and the value of a message's sample. A match that lacks a selected value has none.
+    /// Returns the dimensions and value of the sample for a log message. A message that does not match gives the
+    /// default value, if there is one. A match that lacks a selected field gives `None`.
     pub fn sample(&self, message: &str) -> Option<(BTreeMap<String, String>, f64)> {
         let Some(fields) = self.pattern.extract(message) else {
             return Some((BTreeMap::new(), self.default?));

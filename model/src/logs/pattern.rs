@@ -1,9 +1,9 @@
-//! The filter language of log events: terms, conditions on JSON, conditions on columns.
+//! The filter pattern language for log events: terms, conditions on JSON, and conditions on columns.
 //!
 //! ```text
 //! ERROR -timeout ?slow "two words" %5\d\d%        terms
 //! { $.level = "error" && $.user.id != 7 }         JSON
-//! [ip, user, ..., status = 4*, bytes > 1000]      columns, separated by blanks
+//! [ip, user, ..., status = 4*, bytes > 1000]      space-delimited columns
 //! ```
 //!
 //! Source: CloudWatch Logs user guide, "Filter pattern syntax".
@@ -25,7 +25,7 @@ use json::Condition;
 use scan::Scanner;
 use terms::Terms;
 
-/// Says of a message whether it is wanted.
+/// A parsed filter pattern, which selects log messages.
 #[derive(Clone, Debug)]
 pub struct Pattern(Kind);
 
@@ -46,28 +46,27 @@ enum Selected {
     Column(String),
 }
 
-/// The values of a message that matched.
+/// The fields extracted from a log message that matched a pattern.
 #[derive(Debug, Default)]
 pub struct Fields {
     document: Value,
-    /// By `$name`, or by `$position` for columns that the pattern does not name.
+    /// Column values by `$name`, or by `$position` for columns that the pattern does not name.
     pub columns: BTreeMap<String, String>,
 }
 
-/// Why a text is no pattern.
+/// A syntax error in a filter pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid filter pattern: {problem} at character {at}.")]
 pub struct Invalid {
-    /// What is wrong.
     pub problem: String,
-    /// Where, counted from 1.
+    /// The character position of the error, starting at 1.
     pub at: usize,
 }
 
 // === impl Pattern ===
 
 impl Pattern {
-    /// Reads a pattern. The empty one wants everything.
+    /// Parses a filter pattern. The empty pattern matches every message.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         if text.chars().count() > FILTER_PATTERN_LENGTH {
             let problem = format!("more than {FILTER_PATTERN_LENGTH} characters");
@@ -89,7 +88,7 @@ impl Pattern {
         Ok(Self(kind))
     }
 
-    /// Whether this message is wanted.
+    /// Whether a log message matches the pattern.
     pub fn matches(&self, message: &str) -> bool {
         match &self.0 {
             Kind::Terms(terms) => terms.matches(message),
@@ -100,7 +99,7 @@ impl Pattern {
         }
     }
 
-    /// The values of the message, if it matches.
+    /// Returns the fields of a log message, or `None` if it does not match the pattern.
     pub fn extract(&self, message: &str) -> Option<Fields> {
         match &self.0 {
             Kind::Terms(terms) => terms.matches(message).then(Fields::default),
@@ -115,7 +114,7 @@ impl Pattern {
         }
     }
 
-    /// Reads a selector. `None` if it can name nothing in the messages that this pattern matches.
+    /// Parses a selector. Returns `None` if it cannot refer to a field of the messages that this pattern matches.
     pub fn selector(&self, text: &str) -> Option<Selector> {
         let name = text.strip_prefix('$')?;
         match &self.0 {
@@ -133,7 +132,7 @@ impl Pattern {
 // === impl Fields ===
 
 impl Fields {
-    /// A value as text. `None` if it is absent, null, an array or an object.
+    /// Returns the selected field as text, or `None` if it is absent, null, an array or an object.
     pub fn get(&self, selector: &Selector) -> Option<String> {
         match &selector.0 {
             Selected::Column(name) => self.columns.get(name).cloned(),

@@ -1,4 +1,4 @@
-//! Log groups: what may be asked of them, in the words of CloudWatch Logs. Streams and events are in [`event`].
+//! Validates requests for log groups, with the error messages of CloudWatch Logs. Streams and events are in [`event`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,13 @@ pub mod metric_filter;
 pub mod policy;
 pub mod tail;
 
-/// Source: CloudWatch Logs API, `logGroupName` and `logStreamName`.
+/// The maximum length of a name. Source: CloudWatch Logs API, `logGroupName` and `logStreamName`.
 const NAME_LENGTH: usize = 512;
-/// Source: CloudWatch Logs API, `DescribeLogGroups.limit` and `DescribeLogStreams.limit`.
+/// The default and maximum page size. Source: CloudWatch Logs API, `DescribeLogGroups.limit` and
+/// `DescribeLogStreams.limit`.
 const DESCRIBED: i32 = 50;
 
-/// The group of this name or ARN.
+/// Looks up a log group by name or ARN. Exactly one of `name` and `identifier` must be given.
 pub fn find<'a>(
     name: Option<&str>,
     identifier: Option<&str>,
@@ -43,7 +44,7 @@ pub fn find<'a>(
     view.log_group(own).ok_or_else(no_group)
 }
 
-/// The name in an ARN of this region and account, or the text itself.
+/// Returns the log group name in an ARN of this region and account, or `text` itself if it is not an ARN.
 pub fn name_of<'a>(text: &'a str, view: &State) -> Result<&'a str, ApiError> {
     if !text.starts_with("arn:") {
         return Ok(text);
@@ -53,12 +54,12 @@ pub fn name_of<'a>(text: &'a str, view: &State) -> Result<&'a str, ApiError> {
     Ok(rest.strip_suffix(":*").unwrap_or(rest))
 }
 
-/// The group is not there.
+/// Returns the error for a log group that does not exist.
 pub fn no_group() -> ApiError {
     ApiError::new(Exception::ResourceNotFound, "The specified log group does not exist.")
 }
 
-/// CreateLogGroup.
+/// Validates a `CreateLogGroup` request.
 pub fn create(request: &pb::CreateLogGroupRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     check_tags(&request.tags)?;
     let group = LogGroup {
@@ -78,7 +79,7 @@ pub fn create(request: &pb::CreateLogGroupRequest, view: &State, admission: &mut
     Ok(((), Command::PutLogGroup(Box::new(group))))
 }
 
-/// A group for the log of a container that asked for one to be made.
+/// Creates the log group of a container whose log configuration requests its creation.
 pub fn create_for_container(name: &str, view: &State, admission: &mut Admission) -> Accepted<()> {
     Ok(((), Command::PutLogGroup(Box::new(new(name, view, admission)?))))
 }
@@ -98,7 +99,7 @@ fn new(name: &str, view: &State, admission: &mut Admission) -> Result<LogGroup, 
     Ok(LogGroup::new(name.to_owned(), admission.ids.short(), admission.now))
 }
 
-/// DeleteLogGroup.
+/// Validates a `DeleteLogGroup` request.
 pub fn delete(request: &pb::DeleteLogGroupRequest, view: &State) -> Accepted<()> {
     let group = find(Some(request.log_group_name()), None, view)?;
     if group.is_protected {
@@ -108,7 +109,7 @@ pub fn delete(request: &pb::DeleteLogGroupRequest, view: &State) -> Accepted<()>
     Ok(((), Command::DeleteLogGroup { name: group.name.clone(), id: group.id }))
 }
 
-/// DescribeLogGroups.
+/// Returns a page of log groups for a `DescribeLogGroups` request.
 pub fn describe(request: &pb::DescribeLogGroupsRequest, view: &State) -> Listed<Arc<LogGroup>> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     if request.log_group_name_prefix.is_some() && request.log_group_name_pattern.is_some() {
@@ -128,7 +129,7 @@ pub fn describe(request: &pb::DescribeLogGroupsRequest, view: &State) -> Listed<
     Ok(bounds.cut(found, Order::Ascending, |group| group.name.clone()))
 }
 
-/// PutRetentionPolicy.
+/// Validates a `PutRetentionPolicy` request.
 pub fn put_retention(request: &pb::PutRetentionPolicyRequest, view: &State) -> Accepted<()> {
     let group = find(Some(request.log_group_name()), None, view)?;
     let days = u32::try_from(request.retention_in_days()).ok().filter(|days| RETENTION_DAYS.contains(days));
@@ -143,7 +144,7 @@ pub fn put_retention(request: &pb::PutRetentionPolicyRequest, view: &State) -> A
     Ok(((), changed(group, |group| group.retention_days = Some(days))))
 }
 
-/// PutLogGroupDeletionProtection.
+/// Validates a `PutLogGroupDeletionProtection` request.
 pub fn protect(request: &pb::PutLogGroupDeletionProtectionRequest, view: &State) -> Accepted<()> {
     let group = find(None, request.log_group_identifier.as_deref(), view)?;
     let Some(is_protected) = request.deletion_protection_enabled else {
@@ -152,18 +153,19 @@ pub fn protect(request: &pb::PutLogGroupDeletionProtectionRequest, view: &State)
     Ok(((), changed(group, |group| group.is_protected = is_protected)))
 }
 
-/// DeleteRetentionPolicy.
+/// Validates a `DeleteRetentionPolicy` request.
 pub fn delete_retention(request: &pb::DeleteRetentionPolicyRequest, view: &State) -> Accepted<()> {
     let group = find(Some(request.log_group_name()), None, view)?;
     Ok(((), changed(group, |group| group.retention_days = None)))
 }
 
-/// TagResource.
+/// Validates a `TagResource` request.
 pub fn tag(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     change_tags(tagged(request.resource_arn(), view)?, &request.tags, &[])
 }
 
-/// Adds and removes tags. TagLogGroup and UntagLogGroup find the group by its name.
+/// Adds and removes tags of a log group. Also serves `TagLogGroup` and `UntagLogGroup`, which identify the group by
+/// name.
 pub fn change_tags(group: &LogGroup, add: &BTreeMap<String, String>, remove: &[String]) -> Accepted<()> {
     check_tags(add)?;
     let tags = tag::update(&group.tags, add.clone(), remove, |count| {
@@ -173,12 +175,12 @@ pub fn change_tags(group: &LogGroup, add: &BTreeMap<String, String>, remove: &[S
     Ok(((), changed(group, |group| group.tags = tags)))
 }
 
-/// UntagResource.
+/// Validates an `UntagResource` request.
 pub fn untag(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
     change_tags(tagged(request.resource_arn(), view)?, &BTreeMap::new(), &request.tag_keys)
 }
 
-/// ListTagsForResource.
+/// Returns a log group's tags for a `ListTagsForResource` request.
 pub fn tags(
     request: &pb::ListTagsForResourceRequest,
     view: &State,

@@ -8,12 +8,11 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// A log group by its name.
     pub fn log_group(&self, name: &str) -> Option<&Arc<LogGroup>> {
         self.log_groups.get(name)
     }
 
-    /// Every log group, by name.
+    /// Returns all log groups, sorted by name.
     pub fn log_groups(&self) -> impl Iterator<Item = &Arc<LogGroup>> {
         self.log_groups.values()
     }

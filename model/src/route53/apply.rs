@@ -1,4 +1,4 @@
-//! Hosted zones and record sets.
+//! Applies the commands for hosted zones and record sets.
 
 use crate::apply::{APPLIED, Context};
 use crate::command::Reply;

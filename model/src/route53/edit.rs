@@ -1,4 +1,5 @@
-//! What a command makes of the tables. Validation and `apply` share it, so a request that lost a race gets the same error.
+//! Computes the Route 53 tables that result from a command. Validation and `apply` share this code, so a request that
+//! lost a race gets the same error.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::core::wire::Wire;
 // === impl Tables ===
 
 impl Tables {
-    /// The tables after a command.
+    /// Returns a copy of the tables with the command applied.
     pub(crate) fn after(&self, command: &Command) -> Result<Self, ApiError> {
         let mut next = self.clone();
         match command {
@@ -96,7 +97,7 @@ impl Tables {
         Ok(())
     }
 
-    /// A VPC sees one zone of a name.
+    /// Checks that the VPC is not already associated with another zone of the same name.
     fn check_unique(&self, zone: &Zone, vpc: &Vpc) -> Result<(), ApiError> {
         let other = self.zones().find(|it| it.id != zone.id && it.name == zone.name && it.vpcs.contains(vpc));
         other.map_or(Ok(()), |other| {
@@ -162,7 +163,7 @@ impl Tables {
     }
 }
 
-/// Why the record sets of one name, sorted by type, cannot exist together.
+/// Returns the reason why the record sets of one name conflict, if they do. `sets` must be sorted by type.
 fn conflict(sets: &[&RecordSet], is_apex: bool) -> Option<String> {
     let has = |kind: &str| sets.iter().any(|set| set.r#type() == kind);
     if has("CNAME") && sets.iter().any(|set| set.r#type() != "CNAME") {

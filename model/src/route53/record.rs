@@ -1,4 +1,5 @@
-//! Names and values of records: from Route 53's text to what DNS carries. Source: RFC 1035, sections 3.3 and 5.1.
+//! Converts record names and values from Route 53's text format to the DNS wire format. Source: RFC 1035, sections 3.3
+//! and 5.1.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 
@@ -21,15 +22,16 @@ pub const TYPES: [(&str, u16); 11] = [
     ("TXT", 16),
 ];
 
-/// How Route 53 writes the asterisk of a wildcard.
+/// Route 53's octal escape for the asterisk in a wildcard name.
 const ASTERISK: &str = "\\052";
 
-/// The number of a supported type.
+/// Returns the DNS type number of a supported record type, such as 1 for `A`.
 pub fn number(kind: &str) -> Option<u16> {
     TYPES.iter().find(|(name, _)| *name == kind).map(|(_, number)| *number)
 }
 
-/// A name in lower case, without a trailing dot and with a plain asterisk. None if it is not valid.
+/// Normalises a domain name to lower case, without a trailing dot and with an unescaped asterisk. Returns `None` if the
+/// name is not valid.
 pub fn name(text: &str) -> Option<String> {
     let name = plain(text);
     let is_label = |label: &str| {
@@ -39,27 +41,27 @@ pub fn name(text: &str) -> Option<String> {
     (name.len() <= 253 && name.split('.').all(is_label)).then_some(name)
 }
 
-/// The same for any text.
+/// Normalises a domain name as `name` does, but without validating it.
 pub fn plain(text: &str) -> String {
     text.strip_suffix('.').unwrap_or(text).replace(ASTERISK, "*").to_ascii_lowercase()
 }
 
-/// A name as the API returns it.
+/// Formats a domain name as the API returns it: with a trailing dot and an escaped asterisk.
 pub fn shown(name: &str) -> String {
     format!("{}.", name.replace('*', ASTERISK))
 }
 
-/// `com.example.www.` for `www.example.com`.
+/// Reverses the labels of a domain name: `www.example.com` becomes `com.example.www.`.
 pub fn reversed(name: &str) -> String {
     plain(name).rsplit('.').flat_map(|label| [label, "."]).collect()
 }
 
-/// Where a record set is stored.
+/// Returns the key under which a record set is stored.
 pub fn key(zone_id: &str, set: &pb::ResourceRecordSet) -> Key {
     (zone_id.to_owned(), reversed(set.name()), set.r#type().to_owned(), set.set_identifier().to_owned())
 }
 
-/// What a record set counts against the limit.
+/// Returns the number of bytes that a record set counts against the `RECORD_BYTES` limit.
 pub fn size(set: &pb::ResourceRecordSet) -> usize {
     let values = set.resource_records.iter().map(pb::ResourceRecord::value);
     let alias = set.alias_target.iter().map(pb::AliasTarget::dns_name);
@@ -76,7 +78,7 @@ pub fn is_same(one: &pb::ResourceRecordSet, other: &pb::ResourceRecordSet) -> bo
     sorted(one) == sorted(other)
 }
 
-/// The data of a record in wire format. None if the value is not valid for the type.
+/// Encodes a record's value in DNS wire format. Returns `None` if the value is not valid for the type.
 pub fn data(kind: &str, value: &str) -> Option<Vec<u8>> {
     let words: Vec<&str> = value.split_ascii_whitespace().collect();
     let short = |word: &str| word.parse().ok().map(|number: u16| number.to_be_bytes().to_vec());
@@ -119,7 +121,7 @@ fn labels(text: &str) -> Option<Vec<u8>> {
     Some(labels?.concat())
 }
 
-/// Quoted strings. A backslash precedes a literal character or three octal digits, as in Route 53.
+/// Parses a sequence of quoted strings. A backslash precedes a literal character or three octal digits, as in Route 53.
 fn strings(text: &str) -> Option<Vec<Vec<u8>>> {
     let (mut bytes, mut all) = (text.bytes(), Vec::new());
     while let Some(first) = bytes.find(|byte| !byte.is_ascii_whitespace()) {

@@ -1,4 +1,5 @@
-//! Requests that change hosted zones. Each returns the zone's id and a command that the current state accepts.
+//! Validates requests that change hosted zones. Each function returns the zone's id and a command that is valid in the
+//! current state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +18,11 @@ pub mod read;
 #[cfg(test)]
 mod tests;
 
-/// Source: Route 53 API, `ResourceRecordSet`.
+/// The highest TTL and weight of a record set. Source: Route 53 API, `ResourceRecordSet`.
 const LONGEST_TTL_S: i64 = 2_147_483_647;
 const HEAVIEST: i64 = 255;
 
-/// CreateHostedZone.
+/// Validates a `CreateHostedZone` request.
 pub fn create(
     request: &pb::CreateHostedZoneRequest,
     view: &Installation,
@@ -52,18 +53,18 @@ pub fn create(
     accept(zone.id.clone(), route53::Command::Create(zone), view)
 }
 
-/// A change that needs no other checks.
+/// Validates an edit of a zone by trying it on the current tables, with no other checks.
 pub fn edit(id: &str, edit: Edit, view: &Installation) -> Accepted<String> {
     let id = route53::short_id(id).to_owned();
     accept(id.clone(), route53::Command::Edit(id, edit), view)
 }
 
-/// AssociateVPCWithHostedZone.
+/// Validates an `AssociateVPCWithHostedZone` request.
 pub fn associate(request: &pb::AssociateVpcWithHostedZoneRequest, view: &Installation) -> Accepted<String> {
     edit(request.hosted_zone_id(), Edit::Associate(existing_vpc(request.vpc.as_ref(), view)?), view)
 }
 
-/// DisassociateVPCFromHostedZone. The VPC may have been deleted.
+/// Validates a `DisassociateVPCFromHostedZone` request. The VPC may already have been deleted.
 pub fn disassociate(
     request: &pb::DisassociateVpcFromHostedZoneRequest,
     view: &Installation,
@@ -71,14 +72,14 @@ pub fn disassociate(
     edit(request.hosted_zone_id(), Edit::Disassociate(named_vpc(request.vpc.as_ref(), view)), view)
 }
 
-/// ChangeTagsForResource.
+/// Validates a `ChangeTagsForResource` request.
 pub fn change_tags(request: &pb::ChangeTagsForResourceRequest, view: &Installation) -> Accepted<String> {
     read::check_type(request.resource_type())?;
     let put = of_pairs(request.add_tags.iter().map(|tag| (tag.key(), tag.value())))?;
     edit(request.resource_id(), Edit::Tags(put, request.remove_tag_keys.clone()), view)
 }
 
-/// ChangeResourceRecordSets.
+/// Validates a `ChangeResourceRecordSets` request.
 pub fn change_records(
     request: &pb::ChangeResourceRecordSetsRequest,
     view: &Installation,
@@ -136,7 +137,7 @@ fn existing_vpc(given: Option<&pb::Vpc>, view: &Installation) -> Result<Vpc, Api
     Err(ApiError::new(Route53Error::InvalidVpcId.into(), text))
 }
 
-/// A record set as it is stored.
+/// Validates a record set and converts it to its stored form.
 fn record_set(mut set: pb::ResourceRecordSet, zone: &Zone) -> Result<RecordSet, String> {
     let name = record::name(set.name()).ok_or("the name is not valid")?;
     if !zone.contains(&name) {

@@ -1,4 +1,4 @@
-//! Hosted zones as the resolvers of a region get them.
+//! Converts hosted zones to the updates that the agents' DNS resolvers in a region receive.
 
 use berth_proto::agent::v1 as wire;
 use imbl::ordmap::DiffItem;
@@ -10,7 +10,7 @@ use crate::state::Installation;
 // === impl Installation ===
 
 impl Installation {
-    /// Hosted zones.
+    /// Returns the Route 53 tables.
     pub fn route53(&self) -> &Tables {
         &self.route53
     }
@@ -19,13 +19,14 @@ impl Installation {
 // === impl Tables ===
 
 impl Tables {
-    /// Whether these are the same tables. It takes constant time, and may miss that a copy is equal.
+    /// Whether both tables share the same data. This is a constant-time pointer comparison, so it may return false for
+    /// an equal copy.
     pub fn is_identical(&self, other: &Self) -> bool {
         (self.is_empty() && other.is_empty())
             || (self.zones.ptr_eq(&other.zones) && self.records.ptr_eq(&other.records))
     }
 
-    /// Adds what differs from `told` to a message for an agent in a region.
+    /// Adds the differences from `told`, the tables last sent, to the update for an agent in `region`.
     pub fn add_news(&self, told: &Self, region: &str, news: &mut wire::Names) {
         if !self.zones.ptr_eq(&told.zones) && self.zones != told.zones {
             let zones = self.zones().filter_map(|zone| visible(zone, region)).collect();

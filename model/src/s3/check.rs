@@ -1,5 +1,5 @@
-//! Whether a command fits the tables. Validation calls this to fail early, and `apply` again, which makes conditional
-//! writes and quotas atomic.
+//! Checks whether an S3 command is valid in the current tables. Validation runs the checks to fail early, and `apply`
+//! runs them again, which makes conditional writes and quotas atomic.
 
 use super::limits::{BUCKETS, ENTRY_BYTES, INDEX_BYTES, OBJECT_BYTES, PART_ENTRY_BYTES, UPLOADS};
 use super::{Action, Bucket, Command, Object, Setting, Tables, Upload};
@@ -18,12 +18,12 @@ pub(super) fn check_size(size: u64) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// What an object counts against [`INDEX_BYTES`].
+/// Returns the bytes that an object counts against [`INDEX_BYTES`].
 pub(super) fn object_bytes(key: &str, object: &Object) -> usize {
     ENTRY_BYTES + key.len() + attribute_bytes(&object.attributes) + object.parts.len() * PART_ENTRY_BYTES
 }
 
-/// The same for an upload.
+/// Returns the bytes that a multipart upload counts against [`INDEX_BYTES`].
 pub(super) fn upload_bytes(upload: &Upload) -> usize {
     let attributes = upload.request.attributes.as_ref().map_or(0, attribute_bytes);
     ENTRY_BYTES + upload.request.key.len() + attributes + upload.parts.len() * PART_ENTRY_BYTES
@@ -33,7 +33,7 @@ fn attribute_bytes(attributes: &berth_proto::s3::v1::Attributes) -> usize {
     [&attributes.headers, &attributes.metadata, &attributes.tags].into_iter().map(pair_bytes).sum()
 }
 
-/// Each pair also takes two strings and a slot of a map.
+/// Estimates the memory of a string map. Each pair has an overhead of two strings and a map slot.
 fn pair_bytes(pairs: &std::collections::BTreeMap<String, String>) -> usize {
     pairs.iter().map(|(name, value)| 48 + name.len() + value.len()).sum()
 }
@@ -41,7 +41,7 @@ fn pair_bytes(pairs: &std::collections::BTreeMap<String, String>) -> usize {
 // === impl Tables ===
 
 impl Tables {
-    /// The bucket with this name.
+    /// Returns the bucket with this name, or a `NoSuchBucket` error.
     pub fn bucket(&self, name: &str) -> Result<&Bucket, ApiError> {
         let missing = || ApiError::new(S3Error::NoSuchBucket.into(), "The specified bucket does not exist");
         self.buckets.get(name).map(AsRef::as_ref).ok_or_else(missing)
@@ -116,13 +116,13 @@ impl Tables {
 // === impl Bucket ===
 
 impl Bucket {
-    /// The object with this key.
+    /// Returns the object with this key, or a `NoSuchKey` error.
     pub fn object(&self, key: &str) -> Result<&Object, ApiError> {
         let missing = || ApiError::new(S3Error::NoSuchKey.into(), "The specified key does not exist.");
         self.objects.get(key).map(AsRef::as_ref).ok_or_else(missing)
     }
 
-    /// The multipart upload with this id.
+    /// Returns the multipart upload with this id, or a `NoSuchUpload` error.
     pub fn upload(&self, id: &str) -> Result<&Upload, ApiError> {
         let text =
             "The specified upload does not exist. It may have been aborted or completed, or have expired.";

@@ -13,7 +13,7 @@ use crate::state::Installation;
 
 const DAY_MS: i64 = 24 * 3_600 * 1_000;
 
-/// The deletions that are due.
+/// Plans the deletion of expired objects and abandoned uploads.
 pub fn plan(view: &Installation, now: Timestamp) -> Plan {
     let commands = view.s3().buckets().flat_map(|(name, bucket)| {
         let actions = [abandoned(bucket, now), expired(bucket, now)].into_iter().flatten();
@@ -50,7 +50,7 @@ fn rules<'a>(bucket: &'a Bucket, key: &'a str) -> impl Iterator<Item = &'a pb::L
     bucket.settings.lifecycle_rules.iter().filter(move |rule| rule.enabled && key.starts_with(&rule.prefix))
 }
 
-/// As on S3: so many days later, rounded up to midnight UTC.
+/// Returns the time `days` days after `from`, rounded up to midnight UTC, as S3 does.
 fn due(from: Timestamp, days: i32) -> Timestamp {
     let midnight = Timestamp::from_unix_ms(from.unix_ms() - from.unix_ms().rem_euclid(DAY_MS));
     midnight.plus(Duration::from_millis((u64::from(days.unsigned_abs()) + 1) * DAY_MS.unsigned_abs()))

@@ -1,4 +1,4 @@
-//! From requests of S3 to commands and responses.
+//! Validates S3 requests and turns them into commands and responses.
 
 use std::collections::BTreeMap;
 
@@ -28,12 +28,12 @@ pub const HEADERS: [&str; 6] = [
 /// The checksum algorithms that are verified.
 pub const ALGORITHMS: [&str; 5] = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"];
 
-/// Rejects something that S3 has and Berth does not. `text` says what, and what to use instead.
+/// Returns the error for an S3 feature that Berth does not support. `text` names the feature and what to use instead.
 pub fn not_implemented(text: &str) -> ApiError {
     ApiError::new(Exception::UnsupportedFeature, text)
 }
 
-/// The command for an action, if it would be applied now.
+/// Builds the command for an action on a bucket, or returns the error that applying it now would give.
 fn command(bucket: &str, action: Action, view: &Installation) -> Result<crate::command::Command, ApiError> {
     let command = Command { bucket: bucket.to_owned(), action };
     view.s3().check(&command)?;
@@ -81,7 +81,7 @@ fn check_object_tags(tags: &BTreeMap<String, String>) -> Result<(), ApiError> {
     check_tags(tags)
 }
 
-/// What all requests that create an object have in common.
+/// Runs the checks that are common to all requests that create an object.
 fn check_new(
     key: &str,
     attributes: Option<&pb::Attributes>,

@@ -47,7 +47,8 @@ fn check(seen: Generation, current: Generation) -> Result<(), Rejection> {
     if seen == current { Ok(()) } else { Err(Rejection::Stale { seen, current }) }
 }
 
-/// The next generation of a job's history, which voids what was planned from this one.
+/// Increments the generation of a job's history and returns the history. Commands planned from the previous generation
+/// become stale.
 fn touch<'a>(context: &'a mut Context<'_>, job: &JobKey) -> &'a mut History {
     context.changed(Change::Job(job.clone()));
     let history = Arc::make_mut(context.state.schedules.histories.entry(job.clone()).or_default());

@@ -1,7 +1,7 @@
 //! Fires one job and advances its runs.
 //!
-//! A run, the job's newest fire time and the run's deliveries are written in one log entry, which is void if the history has
-//! changed. So no leader can skip a fire time or record it twice.
+//! A run, the job's newest fire time and the run's deliveries are written in one log entry, which is rejected if the
+//! history has changed since planning. So no leader can skip a fire time or record it twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,26 +22,26 @@ use crate::state::State;
 mod follow;
 mod invoke;
 
-/// Fire times that one round looks at.
+/// The maximum number of fire times that one planning round processes.
 const FIRE_TIMES_PER_ROUND: usize = 500;
-/// Attempts that one round starts, so that their deliveries fit into a log entry.
+/// The maximum number of run attempts that one planning round starts, so that their deliveries fit into a log entry.
 const STARTS_PER_ROUND: usize = 4;
 const MISSED: &str = "No leader was available at the fire time, or the cluster was restored afterwards.";
 const PAST: &str = "The fire time had passed when the schedule was created or enabled.";
 
-/// One round of one job.
+/// The working state of one planning round for one job.
 struct Round<'a> {
     view: &'a State,
     history: &'a History,
     now: Timestamp,
     fired_through: Option<Timestamp>,
-    /// The active runs, and those that this round adds.
+    /// The job's active runs and the runs that this round adds, by id.
     runs: BTreeMap<u64, Run>,
     deliveries: Vec<(Origin, Delivery)>,
     plan: Plan,
 }
 
-/// Plans for one job.
+/// Plans the commands that fire one job and advance its runs.
 pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     let (job, empty) = (view::job(key, view), History::default());
     let history = match view.schedules().history(key) {
@@ -65,7 +65,7 @@ pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     if !runs.is_empty() || is_deleted != history.deleted_at.is_some() {
         let (job, generation) = (key.clone(), history.generation);
         let advance = Advance { job, generation, fired_through, is_deleted, runs, deliveries };
-        // First, so that a new leader knows why the tasks were stopped.
+        // Record the runs before stopping their tasks, so that a new leader knows why the tasks were stopped.
         plan.commands.insert(0, Command::Schedules(Box::new(Change::Advance(advance))));
     } else if !has_more && history.active().next().is_none() {
         clean_up(view, key, job.as_ref(), history, now, &mut plan);
@@ -73,7 +73,7 @@ pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     plan
 }
 
-/// Deletes a completed schedule that asks for it, and the history of a deleted job.
+/// Deletes a completed schedule whose `ActionAfterCompletion` is `DELETE`, and the expired history of a deleted job.
 fn clean_up(
     view: &State,
     key: &JobKey,
@@ -103,7 +103,7 @@ fn clean_up(
 // === impl Round ===
 
 impl Round<'_> {
-    /// Gives every fire time up to now a run. Returns whether the job has later fire times.
+    /// Records a run for every fire time up to now. Returns whether the job has later fire times.
     fn fire(&mut self, job: &Job<'_>) -> bool {
         let mut times = match job.timing.times(self.fired_through) {
             Ok(times) => times.peekable(),
@@ -117,7 +117,8 @@ impl Round<'_> {
             let Some(time) = times.next_if(|time| *time <= now) else { break };
             let is_newest = times.peek().is_none_or(|next| *next > now);
             let limit = if is_newest { CATCHES_UP_WITHIN } else { ALWAYS_RUNS_WITHIN };
-            // The cluster whose backup this is may have run it.
+            // A fire time before a restore is not run, because the installation that was backed up may already have run
+            // it.
             let is_before_restore = self.view.restored_at().is_some_and(|restored_at| time <= restored_at);
             if now.since(time) > limit || is_before_restore {
                 self.miss(time, if time <= job.timing.since { PAST } else { MISSED });
@@ -133,7 +134,7 @@ impl Round<'_> {
         self.runs.keys().next_back().map_or(0, |id| id + 1).max(self.history.next_id())
     }
 
-    /// Consecutive missed fire times share one entry.
+    /// Records a missed fire time. Consecutive missed fire times share one entry in the history.
     fn miss(&mut self, time: Timestamp, cause: &str) {
         let id = self.next_id();
         let previous =
@@ -168,7 +169,7 @@ impl Round<'_> {
         let mut starts = 0;
         for mut run in waiting {
             match job {
-                // A newer run has just replaced it.
+                // Skip a run that a newer run has just replaced.
                 _ if self.runs.get(&run.id).is_some_and(|current| current.verdict.is_some()) => continue,
                 None if run.attempts > 0 => run.end(Status::Failed, &run.reason.clone(), self.now),
                 None => run.end(Status::Missed, "The schedule was deleted before the run started.", self.now),
@@ -189,7 +190,7 @@ impl Round<'_> {
         }
     }
 
-    /// Applies the overlap policy to a run's first attempt. Returns whether it may start now.
+    /// Applies the overlap policy to a run's first attempt. Returns whether the run may start now.
     fn admit(&mut self, run: &mut Run) -> bool {
         let now = self.now;
         let is_due = |other: &&Run| other.status == Status::Waiting && other.due_at <= now;
@@ -197,7 +198,7 @@ impl Round<'_> {
         let mut busy: Vec<&mut Run> =
             self.runs.values_mut().filter(|other| other.is_active() && other.attempts > 0).collect();
         let Some(first) = busy.first().map(|other| other.id) else { return true };
-        // A RunTask call may be under way, whose task could not be stopped.
+        // A starting run may have a `RunTask` call in flight, whose task is not known yet and so cannot be stopped.
         let is_starting = busy.iter().any(|other| other.status == Status::Starting);
         match (self.history.policy.overlap, newer) {
             (Overlap::Allow, _) => return true,

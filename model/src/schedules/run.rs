@@ -1,4 +1,4 @@
-//! Runs: what became of each fire time of a job.
+//! The runs of a job, which record the outcome of each fire time.
 
 use std::sync::Arc;
 
@@ -9,102 +9,102 @@ use super::limits::{ENDED_RUNS, REASON_LENGTH};
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 
-/// The runs of one job, and how far it has fired.
+/// The run history of one job, and the newest time at which it has fired.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
-    /// Counts up with every change.
+    /// Incremented on every change.
     pub generation: Generation,
-    /// The newest fire time that has a run.
+    /// The newest fire time for which a run has been recorded.
     pub fired_through: Option<Timestamp>,
-    /// How its runs are treated.
+    /// The overlap, timeout and rerun settings of the job.
     pub policy: RunPolicy,
-    /// By id: all active runs, and the newest that have ended.
+    /// All active runs and the most recent finished runs, by id.
     pub runs: OrdMap<u64, Arc<Run>>,
-    /// When the planner found that the job is gone.
+    /// When the planner noticed that the job was deleted.
     pub deleted_at: Option<Timestamp>,
 }
 
-/// What Berth adds to AWS's schedules. The default is AWS's behaviour.
+/// Berth's extra settings for the runs of a job, which AWS's schedules lack. The default is AWS's behaviour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunPolicy {
-    /// What happens when a run is due while another is active.
+    /// The action to take when a run is due while another run of the job is active.
     pub overlap: Overlap,
-    /// Counts from the start of the first task, over all reruns. Zero: none.
+    /// The time limit of a run, from the start of its first task and including all reruns. 0 means no limit.
     pub timeout_seconds: u32,
-    /// How often a run whose task failed is started again.
+    /// How many times a run is restarted after its task fails.
     pub reruns: u32,
 }
 
-/// What happens when a run is due while another is active.
+/// The action to take when a run is due while another run of the job is active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overlap {
-    /// Both run.
+    /// The new run starts alongside the active run.
     #[default]
     Allow,
-    /// The new one does not run.
+    /// The new run is skipped.
     Skip,
-    /// The old one is stopped, and then the new one starts.
+    /// The active run is stopped, and then the new run starts.
     Replace,
 }
 
-/// One fire time, or one manual start.
+/// One execution of a job, for a fire time or a manual start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// Counts up within the job.
+    /// A sequence number within the job.
     pub id: u64,
     /// The fire time.
     pub scheduled_at: Timestamp,
-    /// How many fire times it stands for. More than one only if they were missed.
+    /// The number of fire times that this entry represents. More than one only for consecutive missed fire times.
     pub fire_times: u64,
-    /// Whether a user started it.
+    /// Whether a user started the run.
     pub is_manual: bool,
-    /// How far it is.
     pub status: Status,
-    /// Why, for people.
+    /// A human-readable explanation of the status.
     pub reason: String,
     /// When the next attempt may start.
     pub due_at: Timestamp,
-    /// How many attempts have started.
+    /// The number of attempts that have started, including reruns.
     pub attempts: u32,
-    /// When its first target was invoked.
+    /// When the run's first target was invoked.
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// `None` while the run is active.
     pub ended_at: Option<Timestamp>,
-    /// The tokens of its deliveries that are in the outbox.
+    /// The tokens of the run's deliveries that are still in the outbox.
     pub pending: Vec<String>,
     /// The ARNs of the tasks of the last attempt.
     pub tasks: Vec<String>,
-    /// Of an essential container.
+    /// The exit code of the essential container that determined the outcome.
     pub exit_code: Option<i32>,
-    /// How it will end whatever its tasks do, and why: a delivery failed, or it is being stopped.
+    /// The final status and reason, if they are already decided regardless of how the tasks exit: a delivery failed, or
+    /// the run is being stopped.
     pub verdict: Option<(Status, String)>,
 }
 
-/// How far a run is.
+/// The status of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
-    /// For its time in a flexible window, for the run that it replaces, or for a rerun.
+    /// The run waits for its start time in a flexible window, for the run that it replaces to stop, or for a rerun.
     #[default]
     Waiting,
-    /// Its deliveries are in the outbox.
+    /// The run's deliveries are in the outbox.
     Starting,
-    /// Its tasks have not all stopped.
+    /// At least one of the run's tasks has not stopped.
     Running,
-    /// Its targets were invoked, and its tasks exited with 0.
+    /// The run's targets were invoked, and its tasks exited with 0.
     Succeeded,
     /// A task or a delivery failed.
     Failed,
-    /// It was stopped after its timeout.
+    /// The run was stopped after its timeout.
     TimedOut,
-    /// It was stopped for a newer run.
+    /// The run was stopped in favour of a newer run.
     Replaced,
-    /// Its task could not be placed within the retry policy.
+    /// The run's task could not be placed before the retry policy was exhausted.
     NoCapacity,
-    /// Its role may not invoke the target.
+    /// The job's role is not allowed to invoke the target.
     Denied,
-    /// It was too late to start it.
+    /// It was too late to start the run.
     Missed,
-    /// Another run was active.
+    /// The run was skipped because another run was active.
     Overlap,
 }
 
@@ -113,21 +113,21 @@ pub enum Status {
 pub enum Attempt {
     /// The target was invoked.
     Delivered {
-        /// The tasks that it started.
+        /// The ARNs of the tasks that the delivery started.
         task_arns: Vec<String>,
     },
-    /// It failed, and is tried again.
+    /// The attempt failed, and the delivery will be retried.
     Retrying {
-        /// An AWS error code, or the reason of a failure of RunTask.
+        /// An AWS error code, or the reason of a `RunTask` failure.
         code: String,
-        /// For people.
+        /// A human-readable error message.
         message: String,
     },
-    /// It failed for good.
+    /// The delivery failed and will not be retried.
     Failed {
-        /// An AWS error code, or the reason of a failure of RunTask.
+        /// An AWS error code, or the reason of a `RunTask` failure.
         code: String,
-        /// For people.
+        /// A human-readable error message.
         message: String,
     },
 }
@@ -135,17 +135,18 @@ pub enum Attempt {
 // === impl History ===
 
 impl History {
-    /// The id of the next run.
+    /// Returns the id for the next run.
     pub(crate) fn next_id(&self) -> u64 {
         self.runs.get_max().map_or(1, |(id, _)| id + 1)
     }
 
-    /// The runs that have not ended, oldest first.
+    /// Returns the runs that have not ended, oldest first.
     pub fn active(&self) -> impl Iterator<Item = &Run> {
         self.runs.values().map(AsRef::as_ref).filter(|run| run.is_active())
     }
 
-    /// Adds or replaces a run. The oldest ended run makes room, but not the one that just ended.
+    /// Adds or replaces a run. If there are more than `ENDED_RUNS` finished runs, removes the oldest, but never `run`
+    /// itself.
     pub(crate) fn put(&mut self, run: Run) {
         let id = run.id;
         self.runs.insert(id, Arc::new(run));
@@ -155,7 +156,8 @@ impl History {
         }
     }
 
-    /// Records an attempt of the delivery with this token. Returns whether a run waits for it.
+    /// Records the result of an attempt of the delivery with this token. Returns whether a run was waiting for that
+    /// delivery.
     pub(crate) fn settle(&mut self, token: &str, attempt: Attempt, now: Timestamp) -> bool {
         let found = self.active().find(|run| run.pending.iter().any(|pending| pending == token));
         let Some(mut run) = found.cloned() else { return false };
@@ -180,7 +182,7 @@ impl History {
 // === impl Overlap ===
 
 impl Overlap {
-    /// As the API spells it.
+    /// Returns the overlap policy's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -193,12 +195,12 @@ impl Overlap {
 // === impl Run ===
 
 impl Run {
-    /// A run that waits for its first attempt.
+    /// Creates a run that waits for its first attempt.
     pub(crate) fn new(id: u64, scheduled_at: Timestamp) -> Self {
         Self { id, scheduled_at, fire_times: 1, due_at: scheduled_at, ..Self::default() }
     }
 
-    /// Whether it has not ended.
+    /// Whether the run has not ended yet.
     pub fn is_active(&self) -> bool {
         self.ended_at.is_none()
     }
@@ -212,7 +214,7 @@ impl Run {
 // === impl Status ===
 
 impl Status {
-    /// As the API spells it.
+    /// Returns the status's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "WAITING",
@@ -229,7 +231,7 @@ impl Status {
         }
     }
 
-    /// Whether the work was not done, and no policy asked for that.
+    /// Whether the status counts as a failure. Runs that the overlap policy skipped or replaced do not.
     pub const fn is_failure(self) -> bool {
         match self {
             Self::Failed | Self::TimedOut | Self::NoCapacity | Self::Denied | Self::Missed => true,
@@ -242,7 +244,8 @@ impl Status {
         }
     }
 
-    /// Source of the placement failures: ECS developer guide, "API failure reasons".
+    /// Maps the error code of a failed delivery to a run status. Source of the placement failures: ECS developer guide,
+    /// "API failure reasons".
     fn of_failure(code: &str) -> Self {
         let placement = [
             "RESOURCE",

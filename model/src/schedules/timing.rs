@@ -14,34 +14,34 @@ const INSTANT: Duration = Duration::from_millis(1);
 pub struct Timing {
     /// `cron(...)`, `rate(...)` or `at(...)`.
     pub expression: String,
-    /// An IANA name, or empty for UTC.
+    /// An IANA time zone name, or empty for UTC.
     pub zone: String,
     /// The earliest fire time.
     pub start: Option<Timestamp>,
     /// The latest fire time.
     pub end: Option<Timestamp>,
-    /// A rate fires at this time and at whole periods after it.
+    /// The reference time of a `rate(...)` expression, which fires at this time and at whole periods after it.
     pub origin: Timestamp,
-    /// When the job was created, enabled or given other times. Only later times fire.
+    /// When the job was last created, enabled or rescheduled. Only later times fire.
     pub since: Timestamp,
 }
 
 // === impl Timing ===
 
 impl Timing {
-    /// The fire times after `after`, or all of them.
+    /// Returns the fire times after `after`, or all fire times if `after` is `None`.
     pub fn times(&self, after: Option<Timestamp>) -> Result<impl Iterator<Item = Timestamp>, Mistake> {
         let schedule = Schedule::parse(&self.expression, &self.zone)?;
         let first = self.next(&schedule, after);
         Ok(std::iter::successors(first, move |time| self.next(&schedule, Some(*time))))
     }
 
-    /// Whether both have the same expression and zone.
+    /// Whether `other` has the same expression and time zone.
     pub(crate) fn has_expression_of(&self, other: &Self) -> bool {
         (&self.expression, &self.zone) == (&other.expression, &other.zone)
     }
 
-    /// Whether it fires only once.
+    /// Whether the job fires only once, with an `at(...)` expression.
     pub(crate) fn is_one_time(&self) -> bool {
         self.expression.trim_start().starts_with("at")
     }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn fire_times_lie_between_the_start_and_the_end() {
-        // expression, start, end, origin, since, expected
+        // Columns: expression, start, end, origin, since, expected fire times.
         let rows = [
             ("rate(1 minute)", None, None, 10, 10, vec![70, 130, 190]),
             ("rate(1 minute)", Some(500), Some(560), 500, 10, vec![500, 560]),

@@ -1,4 +1,4 @@
-//! The operations of EventBridge Scheduler on schedules.
+//! Validates EventBridge Scheduler requests for schedules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +22,20 @@ mod target;
 
 pub use target::universal;
 
-/// Source of these three: EventBridge Scheduler API.
+/// Limits of a schedule's fields. Source of these three: EventBridge Scheduler API.
 const NAME_LENGTH: usize = 64;
 const EXPRESSION_LENGTH: usize = 256;
 const DESCRIPTION_LENGTH: usize = 512;
 
-/// When a rate without a start date first fires.
+/// When a `rate(...)` schedule without a start date first fires.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FirstRun {
-    /// As on AWS.
+    /// Immediately, as on AWS.
     Now,
     AfterOnePeriod,
 }
 
-/// CreateSchedule. Returns the ARN.
+/// Validates a `CreateSchedule` request. Returns the schedule's ARN.
 pub fn create(
     request: &pb::CreateScheduleRequest,
     view: &State,
@@ -53,7 +53,7 @@ pub fn create(
     Ok((arn, Some(command(Change::PutSchedule(schedule)))))
 }
 
-/// UpdateSchedule. It replaces every field, but not the run policy.
+/// Validates an `UpdateSchedule` request. It replaces every field of the schedule, but not the run policy.
 pub fn update(
     request: &pb::UpdateScheduleRequest,
     view: &State,
@@ -81,7 +81,7 @@ pub fn update(
     Ok((known.key().arn(view.scope()), command(Change::PutSchedule(schedule))))
 }
 
-/// GetSchedule.
+/// Returns the response to `GetSchedule`.
 pub fn get(request: &pb::GetScheduleRequest, view: &State) -> Result<pb::GetScheduleResponse, ApiError> {
     let schedule = find(request.group_name(), request.name(), view)?;
     let spec = schedule.spec.to_owned_message();
@@ -104,7 +104,7 @@ pub fn get(request: &pb::GetScheduleRequest, view: &State) -> Result<pb::GetSche
     })
 }
 
-/// ListSchedules.
+/// Returns the response to `ListSchedules`.
 pub fn list(request: &pb::ListSchedulesRequest, view: &State) -> Result<pb::ListSchedulesResponse, ApiError> {
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, DEFAULT_RESULTS)?;
     if !request.group_name().is_empty() {
@@ -133,12 +133,12 @@ pub fn list(request: &pb::ListSchedulesRequest, view: &State) -> Result<pb::List
     })
 }
 
-/// DeleteSchedule.
+/// Validates a `DeleteSchedule` request.
 pub fn delete(request: &pb::DeleteScheduleRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     Ok(((), deletion(find(request.group_name(), request.name(), view)?)))
 }
 
-/// The group that a request means.
+/// Returns the schedule group name from a request, or the default group if it is empty.
 pub fn group_name(given: &str) -> &str {
     if given.is_empty() { DEFAULT_GROUP } else { given }
 }
@@ -217,7 +217,8 @@ fn check_settings(spec: &pb::CreateScheduleRequest) -> Result<(), ApiError> {
     }
 }
 
-/// A change that leaves the times as they are does not restart a rate.
+/// Computes a schedule's timing. An update that does not change the fire times does not restart the period of a
+/// `rate(...)`.
 fn timing(
     spec: &pb::CreateScheduleRequest,
     known: Option<&Schedule>,

@@ -1,4 +1,4 @@
-//! Schedules and scheduled rules as one kind of thing: jobs.
+//! Presents schedules and scheduled EventBridge rules uniformly, as jobs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,26 +15,24 @@ use crate::events::target::{Destination, Target};
 use crate::events::{DEFAULT_BUS, Rule, RuleKey};
 use crate::state::State;
 
-/// A job that exists.
+/// A view of an existing schedule or scheduled rule.
 #[derive(Clone, Debug)]
 pub struct Job<'a> {
-    /// What defines it.
+    /// The schedule or rule that defines the job.
     pub source: Source<'a>,
-    /// The ARN of that.
+    /// The ARN of the schedule or rule.
     pub arn: String,
-    /// For people.
     pub description: &'a str,
-    /// Whether it fires.
     pub is_enabled: bool,
-    /// When.
+    /// When the job fires.
     pub timing: Timing,
-    /// A run starts within this time after its fire time.
+    /// The flexible time window: a run starts within this time after its fire time.
     pub window: Duration,
-    /// What a run invokes.
+    /// The targets that each run invokes.
     pub targets: Vec<(Origin, &'a Arc<Target>)>,
 }
 
-/// What defines a job.
+/// The schedule or rule that defines a job.
 #[derive(Clone, Copy, Debug)]
 pub enum Source<'a> {
     /// A schedule of EventBridge Scheduler.
@@ -43,7 +41,7 @@ pub enum Source<'a> {
     Rule(&'a Rule),
 }
 
-/// The job with this key.
+/// Returns the job with this key, if its schedule or rule exists.
 pub fn job<'a>(key: &JobKey, view: &'a State) -> Option<Job<'a>> {
     let arn = key.arn(view.scope());
     match key {
@@ -84,18 +82,18 @@ pub fn job<'a>(key: &JobKey, view: &'a State) -> Option<Job<'a>> {
     }
 }
 
-/// The keys of the scheduled rules.
+/// Returns the job keys of all scheduled rules.
 pub fn rules(view: &State) -> impl Iterator<Item = JobKey> {
     let scheduled = view.events.rules_of(DEFAULT_BUS).filter(|rule| rule.spec.schedule.is_some());
     scheduled.map(|rule| JobKey::Rule(rule.key.name.clone()))
 }
 
-/// The keys of all jobs, also of deleted ones that still have a history.
+/// Returns the keys of all jobs, including deleted jobs that still have a history.
 pub fn keys(view: &State) -> BTreeSet<JobKey> {
     rules(view).chain(view.schedules.histories.keys().cloned()).collect()
 }
 
-/// The key that an ARN, `NAME`, `GROUP/NAME` or `rule:NAME` means. The job need not exist.
+/// Parses an ARN, `NAME`, `GROUP/NAME` or `rule:NAME` into a job key. The job need not exist.
 pub fn key_of(reference: &str, view: &State) -> JobKey {
     let rule_prefix = JobKey::Rule(String::new()).arn(view.scope());
     if let Some(name) = reference.strip_prefix("rule:").or_else(|| reference.strip_prefix(&rule_prefix)) {
@@ -107,20 +105,21 @@ pub fn key_of(reference: &str, view: &State) -> JobKey {
     if job(&schedule, view).is_none() && job(&rule, view).is_some() { rule } else { schedule }
 }
 
-/// The group and the name in the ARN of a schedule, `NAME` or `GROUP/NAME`.
+/// Parses a schedule ARN, `NAME` or `GROUP/NAME` into the group and the schedule name.
 pub fn schedule_name<'a>(reference: &'a str, view: &State) -> (&'a str, &'a str) {
     let prefix = group_arn(view.scope(), "").replace(":schedule-group/", ":schedule/");
     let path = reference.strip_prefix(&prefix).unwrap_or(reference);
     path.split_once('/').unwrap_or((DEFAULT_GROUP, path))
 }
 
-/// The cluster of a target that runs a task.
+/// Returns the cluster in which a target runs its task, or `None` for other kinds of target.
 pub fn cluster_of(target: &Target) -> Option<ClusterName> {
     let Destination::Task { cluster, .. } = &target.destination else { return None };
     cluster.rsplit('/').next().map(ClusterName::new)
 }
 
-/// `FAMILY` or `FAMILY:REVISION` of a target that runs a task.
+/// Returns the task definition that a target runs, as `FAMILY` or `FAMILY:REVISION`, or `None` for other kinds of
+/// target.
 pub fn definition_of(target: &Target) -> Option<String> {
     let Destination::Task { parameters, .. } = &target.destination else { return None };
     let parameters: Value = serde_json::from_str(parameters).ok()?;
@@ -130,7 +129,7 @@ pub fn definition_of(target: &Target) -> Option<String> {
 // === impl State ===
 
 impl State {
-    /// Schedules, and the runs of all jobs.
+    /// Returns the tables of schedules and job runs.
     pub fn schedules(&self) -> &Tables {
         &self.schedules
     }
@@ -139,7 +138,7 @@ impl State {
 // === impl Job ===
 
 impl Job<'_> {
-    /// The first fire time that has no run yet, if it is enabled.
+    /// Returns the first fire time that has no run yet, or `None` if the job is disabled or will not fire again.
     pub fn next_time(&self, fired_through: Option<Timestamp>) -> Option<Timestamp> {
         self.timing.times(fired_through).ok()?.next().filter(|_| self.is_enabled)
     }

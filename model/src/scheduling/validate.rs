@@ -1,4 +1,5 @@
-//! What may be asked of the scheduler beyond the ECS API.
+//! Validates the requests of Berth's scheduling API, which extends the ECS API with drains, interruptions and
+//! rebalancing.
 
 use std::time::Duration;
 
@@ -20,18 +21,18 @@ pub use explain::{Explanation, explain};
 
 pub mod explain;
 
-/// What a drain or an interruption comes to, or a look at one.
+/// The result of validating a request that drains, interrupts or describes instances.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drained {
     /// The instances that were found, in the order of the request.
     pub ids: Vec<InstanceId>,
-    /// One for each that was not.
+    /// One failure for each instance that is missing or inactive.
     pub failures: Vec<pb::Failure>,
-    /// What to propose; nothing when no instance was found, or nothing was to change.
+    /// The command to propose. `None` if no instance was found, or nothing needs to change.
     pub command: Option<Command>,
 }
 
-/// DrainInstances.
+/// Validates a `DrainInstances` request.
 pub fn drain(
     request: &scheduler::DrainInstancesRequest,
     view: &State,
@@ -58,7 +59,7 @@ pub fn drain(
     Ok(Drained { ids, failures, command })
 }
 
-/// InterruptInstances.
+/// Validates an `InterruptInstances` request.
 pub fn interrupt(
     request: &scheduler::InterruptInstancesRequest,
     view: &State,
@@ -73,7 +74,8 @@ pub fn interrupt(
         let ended: Vec<_> = interrupted.map(|id| (*id, INTERRUPTED.to_owned())).collect();
         (!ended.is_empty()).then_some(Command::DeleteAttributes(ended))
     } else {
-        // Who is told again has no more time than before.
+        // An instance that is already interrupted keeps its original start time, so a repeated notice does not extend
+        // its deadline.
         let begin = |id: &InstanceId| known(id).map_or(admission.now, |interruption| interruption.since);
         let is_new = |id: &&InstanceId| known(id).is_none_or(|interruption| interruption.by_hours);
         let begun = ids.iter().filter(is_new);
@@ -84,7 +86,7 @@ pub fn interrupt(
     Ok(Drained { ids, failures, command })
 }
 
-/// DescribeDrains.
+/// Returns the instances for a `DescribeDrains` request: those it names, or else all draining instances of the cluster.
 pub fn describe_drains(
     request: &scheduler::DescribeDrainsRequest,
     view: &State,
@@ -101,7 +103,8 @@ pub fn describe_drains(
     Ok(Drained { ids, failures, command: None })
 }
 
-/// Rebalance: the cluster, and the service unless all of its services are meant.
+/// Validates a `Rebalance` request. Returns the cluster and the service, which is `None` for all services of the
+/// cluster.
 pub fn rebalance(
     request: &scheduler::RebalanceRequest,
     view: &State,

@@ -45,7 +45,7 @@ pub(crate) fn change(context: &mut Context<'_>, change: &ChangeSecret) -> Reply 
     }
     match change.deletion {
         None => {}
-        // Without a recovery window.
+        // There is no recovery window, so delete the secret immediately.
         Some(Deletion::At(at)) if at <= context.now => {
             context.state.secrets.remove(&change.name);
             return APPLIED;
@@ -83,7 +83,7 @@ pub(crate) fn set_policy(context: &mut Context<'_>, change: &SetSecretPolicy) ->
     APPLIED
 }
 
-/// Takes secrets out. One that was restored meanwhile is left alone.
+/// Permanently deletes secrets whose recovery window has ended. Skips a secret that was restored in the meantime.
 pub(crate) fn forget(context: &mut Context<'_>, names: &[String]) {
     for name in names {
         let deleted = context.state.secrets.get(name).and_then(|secret| secret.delete_at);

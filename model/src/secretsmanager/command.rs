@@ -1,4 +1,4 @@
-//! Commands about secrets. Values are sealed before they get here.
+//! The commands of Secrets Manager. Secret values in them are already encrypted.
 
 use std::collections::BTreeMap;
 
@@ -9,57 +9,56 @@ use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
 use crate::secretsmanager::SecretVersion;
 
-/// Another version for a stage of a secret, or none.
+/// A command that moves a staging label to another version of a secret, or removes the label.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveSecretStage {
     /// The secret's name.
     pub name: String,
-    /// The generation that was seen.
+    /// The secret's generation at validation. The command is rejected if it has changed since.
     pub seen: Generation,
-    /// The stage.
+    /// The staging label.
     pub stage: String,
-    /// The id of the version that is at it from now on; `None`: none is.
+    /// The id of the version that gets the label. `None` removes the label.
     pub to: Option<String>,
 }
 
-/// A new resource policy for a secret, or none.
+/// A command that sets or deletes a secret's resource policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetSecretPolicy {
     /// The name of the secret.
     pub name: String,
-    /// The suffix of its ARN, which tells it from a later secret of the same name.
+    /// The suffix of the secret's ARN, which distinguishes it from a later secret with the same name.
     pub suffix: String,
-    /// The policy.
+    /// The new policy. `None` deletes the policy.
     pub policy: Option<Document>,
 }
 
-/// A change of a secret; of one that is not there, its making.
+/// A command that updates a secret, or creates it if it does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSecret {
-    /// Its name.
     pub name: String,
-    /// The generation that was seen; 0: there was none.
+    /// The secret's generation at validation, or 0 if the secret did not exist.
     pub seen: Generation,
-    /// What the ARN of a new one has after its name.
+    /// The ARN suffix, which is used only if the secret is created.
     pub suffix: String,
-    /// What is said of it from now on; `None`: as before.
+    /// The new description. `None` leaves it unchanged.
     pub description: Option<String>,
-    /// The key that is named from now on; `None`: as before.
+    /// The new KMS key id. `None` leaves it unchanged.
     pub key_id: Option<String>,
-    /// A value to add.
+    /// A new version to add.
     pub version: Option<SecretVersion>,
-    /// Whether it is to go, or no longer; `None`: as before.
+    /// Schedules or cancels the secret's deletion. `None` leaves it unchanged.
     pub deletion: Option<Deletion>,
-    /// All its tags from now on, by their keys; `None`: as before.
+    /// The complete new set of tags. `None` leaves the tags unchanged.
     #[serde(default)]
     pub tags: Option<BTreeMap<String, String>>,
 }
 
-/// Whether a secret is to go.
+/// A change to a secret's scheduled deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deletion {
-    /// At this time; at once when it is over.
+    /// Deletes the secret at this time, or immediately if the time has passed.
     At(Timestamp),
-    /// It stays.
+    /// Cancels a scheduled deletion.
     Never,
 }

@@ -1,13 +1,13 @@
 //! The limits of Secrets Manager, and what happens when each is reached.
 
-/// Secrets; one more is refused. All of them are in every controller's memory.
+/// The maximum number of secrets; creating another is rejected. Every controller holds all secrets in memory.
 pub const SECRETS: usize = 10_000;
 
-/// Values that a secret remembers; the oldest without a stage goes first.
+/// The maximum number of versions retained per secret. The oldest version without a staging label is removed first.
 pub const SECRET_VERSIONS: usize = 20;
 
-/// Bytes of the value of a secret; a longer one is refused. Source: Secrets Manager quotas.
+/// The maximum size of a secret's value; a longer value is rejected. Source: Secrets Manager quotas.
 pub const SECRET_BYTES: usize = 65_536;
 
-/// Bytes of a resource policy; a longer one is rejected. Source: Secrets Manager quotas.
+/// The maximum size of a resource policy; a longer policy is rejected. Source: Secrets Manager quotas.
 pub const POLICY_BYTES: usize = 20_480;

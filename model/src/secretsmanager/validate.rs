@@ -1,4 +1,4 @@
-//! Secrets: what may be asked of them, in the words of the Secrets Manager.
+//! Validates requests for secrets, with the error messages of AWS Secrets Manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,37 +23,38 @@ pub mod reference;
 pub mod stage;
 pub mod tags;
 
-/// Source: Secrets Manager API, `CreateSecret.Name`.
+/// The maximum length of a secret's name. Source: Secrets Manager API, `CreateSecret.Name`.
 const NAME_LENGTH: usize = 512;
-/// Source: Secrets Manager API, `DeleteSecret.RecoveryWindowInDays`.
+/// The valid range of a recovery window. Source: Secrets Manager API, `DeleteSecret.RecoveryWindowInDays`.
 const RECOVERY_DAYS: std::ops::RangeInclusive<i64> = 7..=30;
 const DEFAULT_RECOVERY_DAYS: i64 = 30;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// What stands after the name in an ARN: a hyphen and this many letters.
+/// The number of random letters that follow the name and a hyphen in a secret's ARN.
 pub(crate) const SUFFIX_LENGTH: usize = 6;
 const LETTERS: &[u8; 52] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// Stages that one version is at. Source: Secrets Manager API, `VersionStages`.
+/// The maximum number of staging labels on one version. Source: Secrets Manager API, `VersionStages`.
 const STAGES: usize = 20;
-/// Secrets that are read at once. Source: Secrets Manager API, `BatchGetSecretValue`.
+/// The maximum number of secrets in one batch read. Source: Secrets Manager API, `BatchGetSecretValue`.
 const BATCH: usize = 20;
 
-/// A value as it goes into the state.
+/// A request's secret value, encrypted for storage.
 pub struct Sealed<'a> {
-    /// Encrypted; none when the request brings no value.
+    /// The ciphertext. `None` if the request has no value.
     pub value: Option<&'a [u8]>,
-    /// Whether it is the base 64 text of bytes.
+    /// Whether the value is binary data, encoded as Base64.
     pub is_binary: bool,
-    /// Whether a version holds the same value. Only who has the sealing key can tell.
+    /// Returns whether a stored version holds the same value. The handler supplies this, because the comparison needs
+    /// the sealing key.
     pub is_in: &'a dyn Fn(&SecretVersion) -> bool,
 }
 
-/// ARN of a secret.
+/// Returns the ARN of a secret.
 pub fn arn(secret: &Secret, scope: &Scope) -> String {
     let (partition, region, account) = (&scope.partition, &scope.region, &scope.account);
     format!("arn:{partition}:secretsmanager:{region}:{account}:secret:{}-{}", secret.name, secret.suffix)
 }
 
-/// The secret that a name or an ARN means. An ARN may lack its last six letters.
+/// Looks up a secret by name or ARN. The ARN may omit its six-letter suffix.
 pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiError> {
     let found = match reference.split_once(":secret:") {
         Some((arn, _)) if arn.starts_with("arn:") && view.scope().check(reference).is_err() => None,
@@ -72,12 +73,12 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, Api
     })
 }
 
-/// The name of the secret that a request is about: what a value is sealed for.
+/// Resolves a secret's name or ARN to its name, which is needed to encrypt a value for that secret.
 pub fn name(reference: &str, view: &State) -> Result<String, ApiError> {
     find(reference, view).map(|secret| secret.name.clone())
 }
 
-/// A secret that is not deleted.
+/// Looks up a secret, and returns an error if it is scheduled for deletion.
 fn usable<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiError> {
     let secret = find(reference, view)?;
     if secret.delete_at.is_none() {
@@ -87,7 +88,7 @@ fn usable<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Secret>, ApiEr
     Err(ApiError::new(Exception::InvalidRequest, text))
 }
 
-/// CreateSecret.
+/// Validates a `CreateSecret` request. Returns the secret's name and the id of its first version, if any.
 pub fn create(
     request: &pb::CreateSecretRequest,
     sealed: &Sealed<'_>,
@@ -134,7 +135,7 @@ pub fn create(
     Ok(((name.to_owned(), id), Some(Command::ChangeSecret(Box::new(change)))))
 }
 
-/// PutSecretValue.
+/// Validates a `PutSecretValue` request. Returns the secret's name and the version id.
 pub fn put(
     request: &pb::PutSecretValueRequest,
     sealed: &Sealed<'_>,
@@ -156,7 +157,7 @@ pub fn put(
     let (mut stages, mut seen) = (request.version_stages.clone(), std::collections::BTreeSet::new());
     stages.retain(|stage| seen.insert(stage.clone()));
     if secret.versions.is_empty() && !stages.is_empty() && !stages.iter().any(|stage| stage == CURRENT) {
-        // The first one is the current one, whatever else it is.
+        // The first version always gets `AWSCURRENT`, in addition to the requested labels.
         stages.push(CURRENT.to_owned());
     }
     let version = version(sealed, token, &stages, admission);
@@ -165,7 +166,7 @@ pub fn put(
     Ok(((secret.name.clone(), id), Some(Command::ChangeSecret(Box::new(change)))))
 }
 
-/// UpdateSecret.
+/// Validates an `UpdateSecret` request. Returns the secret's name and, if the request has a value, the version id.
 pub fn update(
     request: &pb::UpdateSecretRequest,
     sealed: &Sealed<'_>,
@@ -188,8 +189,9 @@ pub fn update(
     Ok(((secret.name.clone(), id), Command::ChangeSecret(Box::new(change))))
 }
 
-/// DeleteSecret: until when it can be restored. ARN and name are told too, for it may be gone at once. What is to go without
-/// recovery may have gone before.
+/// Validates a `DeleteSecret` request. Returns the ARN, the name and the end of the recovery window. The ARN and name
+/// are returned here because the secret may be deleted immediately. A forced deletion succeeds even if the secret does
+/// not exist.
 pub fn delete(
     request: &pb::DeleteSecretRequest,
     view: &State,
@@ -224,14 +226,14 @@ pub fn delete(
     Ok((subject, Some(Command::ChangeSecret(Box::new(change)))))
 }
 
-/// RestoreSecret.
+/// Validates a `RestoreSecret` request.
 pub fn restore(request: &pb::RestoreSecretRequest, view: &State) -> Accepted<String> {
     let secret = find(request.secret_id(), view)?;
     let change = ChangeSecret { deletion: Some(Deletion::Never), ..unchanged(secret) };
     Ok((secret.name.clone(), Command::ChangeSecret(Box::new(change))))
 }
 
-/// GetSecretValue.
+/// Returns the secret and the version that a `GetSecretValue` request selects.
 pub fn value<'a>(
     request: &pb::GetSecretValueRequest,
     view: &'a State,
@@ -250,7 +252,7 @@ pub fn value<'a>(
     Ok((secret, version))
 }
 
-/// BatchGetSecretValue: the secrets that are asked for, as the request names them.
+/// Returns the secrets for a `BatchGetSecretValue` request: the ids that it lists, or the names that match its filters.
 pub fn batch(request: &pb::BatchGetSecretValueRequest, view: &State) -> Listed<String> {
     let (named, filters) = (&request.secret_id_list, &request.filters);
     if named.is_empty() == filters.is_empty() {
@@ -274,7 +276,7 @@ pub fn batch(request: &pb::BatchGetSecretValueRequest, view: &State) -> Listed<S
     Ok(page::Page { items, next_token: page.next_token })
 }
 
-/// ListSecrets.
+/// Returns a page of secrets for a `ListSecrets` request.
 pub fn list(request: &pb::ListSecretsRequest, view: &State) -> Listed<Arc<Secret>> {
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     filter::check(&request.filters)?;
@@ -287,10 +289,11 @@ pub fn list(request: &pb::ListSecretsRequest, view: &State) -> Listed<Arc<Secret
     Ok(bounds.cut(found, order, |secret| by(secret)))
 }
 
-/// What secrets are sorted by.
+/// A function that returns a secret's sort key.
 type SortKey = fn(&Secret) -> String;
 
-/// In which order, and by what. Who asks for neither gets them by name.
+/// Returns the sort order and sort key of a `ListSecrets` request. If the request sets neither, secrets are sorted by
+/// name, ascending.
 fn order(request: &pb::ListSecretsRequest) -> Result<(Order, SortKey), ApiError> {
     let order = match request.sort_order() {
         "" if request.sort_by().is_empty() => return Ok((Order::Ascending, |secret| secret.name.clone())),
@@ -310,12 +313,13 @@ fn order(request: &pb::ListSecretsRequest) -> Result<(Order, SortKey), ApiError>
     Ok((order, by))
 }
 
-/// Sorts by a time, and by name what is of the same.
+/// Returns a sort key that orders secrets by the time `at`, and then by name.
 fn dated(at: Timestamp, secret: &Secret) -> String {
     format!("{:020} {}", at.unix_ms(), secret.name)
 }
 
-/// The version that this request made when it came before: its token names it. With another value, the token is taken.
+/// Detects a retried request, and returns the id of the version that it created before, which equals its client token.
+/// Returns an error if that version has a different value.
 fn repeated(
     secret: &Secret,
     token: Option<&str>,
@@ -335,7 +339,7 @@ fn repeated(
     Err(ApiError::new(Exception::ResourceExists, text))
 }
 
-/// A change that changes nothing.
+/// Returns an empty `ChangeSecret` for a secret, as a base for the fields that a request changes.
 fn unchanged(secret: &Secret) -> ChangeSecret {
     ChangeSecret {
         name: secret.name.clone(),
@@ -399,7 +403,7 @@ fn check_value(string: Option<&str>, binary: Option<&str>) -> Result<(), ApiErro
             "You can't specify both a binary secret value and a string secret value.",
         ));
     }
-    // The limit is on the value, which travels as base 64.
+    // The size limit applies to the decoded value, but binary values arrive as Base64.
     let bytes = |encoded: &str| encoded.trim_end_matches('=').len() * 3 / 4;
     let length = string.map(str::len).or_else(|| binary.map(bytes));
     if length.is_some_and(|length| length > SECRET_BYTES) {

@@ -9,18 +9,18 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// A secret by its name, deleted ones included.
+    /// Returns the secret with this name, even if it is scheduled for deletion.
     pub fn secret(&self, name: &str) -> Option<&Arc<Secret>> {
         self.secrets.get(name)
     }
 
-    /// The resource policy of the secret with this name.
+    /// Returns the resource policy of the secret with this name.
     pub fn secret_policy(&self, name: &str) -> Option<Attached<'_>> {
         let secret = self.secret(name)?;
         secret.policy.as_ref().map(|document| Attached { name: &secret.name, document })
     }
 
-    /// Every secret, by name, deleted ones included.
+    /// Returns all secrets sorted by name, including those scheduled for deletion.
     pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
         self.secrets.values()
     }

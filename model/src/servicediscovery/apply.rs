@@ -1,4 +1,4 @@
-//! Names of services.
+//! Applies the commands of Cloud Map.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Change::PutName(name) => put_name(context, name)?,
         Change::DeleteName(id) => {
             let name = context.state.discovery.name(id).ok_or_else(|| gone("name", id))?;
-            // What belongs to a service goes with it.
+            // A Cloud Map service that an ECS service owns is deleted with its owner, even if it still has instances.
             if name.owner.is_none() && !instances::of(context.state, name).is_empty() {
                 return Err(name_in_use().into());
             }
@@ -45,7 +45,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Void unless its generation is the next, and while another has its name.
+/// Creates or updates a namespace. Rejects the command as stale if its generation is not the next one, or if another
+/// namespace has taken its name.
 fn put_namespace(context: &mut Context<'_>, namespace: &Namespace) -> Result<(), Rejection> {
     let tables = &context.state.discovery;
     check(namespace.generation, tables.namespace(&namespace.id).map(|known| known.generation))?;
@@ -60,7 +61,8 @@ fn put_namespace(context: &mut Context<'_>, namespace: &Namespace) -> Result<(),
     Ok(())
 }
 
-/// As [`put_namespace`]. Its instances stay as they are.
+/// Creates or updates a Cloud Map service, and preserves its instances. Rejects stale generations and duplicate names,
+/// as [`put_namespace`] does.
 fn put_name(context: &mut Context<'_>, name: &Name) -> Result<(), Rejection> {
     let tables = &context.state.discovery;
     let known = tables.name(&name.id);
@@ -69,7 +71,7 @@ fn put_name(context: &mut Context<'_>, name: &Name) -> Result<(), Rejection> {
         return Err(gone("namespace", &name.namespace));
     }
     let is_taken = |other: &Name| other.id != name.id && other.name == name.name;
-    // Two that were made at once may have chosen the same address.
+    // Two Cloud Map services that were validated concurrently may have chosen the same virtual IP.
     let stands = |other: &Name| other.id != name.id && other.endpoint == name.endpoint;
     let is_stood_for = name.endpoint.is_some() && tables.names().any(stands);
     if is_stood_for || tables.names_in(&name.namespace).any(is_taken) {
@@ -94,7 +96,7 @@ fn put_instance(
     let now = context.now;
     let name = name_mut(context, name)?;
     let before = name.instances.insert(id.to_owned(), Arc::new(instance.clone()));
-    // How it is does not count.
+    // A change of health alone does not update `instances_at`.
     if before.is_none_or(|before| before.attributes != instance.attributes) {
         name.instances_at = now;
     }

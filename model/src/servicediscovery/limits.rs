@@ -1,20 +1,21 @@
 //! The limits of Cloud Map, and what happens when each is reached.
 
-/// Namespaces of a region, names in one, and instances that are registered by hand under one; one more is refused. Source: Cloud Map quotas, of
-/// which the first can be raised.
+/// The maximum number of namespaces in a region; creating another is rejected. Source of this and the following limits:
+/// Cloud Map quotas, of which this one is adjustable.
 pub const NAMESPACES: usize = 500;
 
-/// See [`NAMESPACES`].
+/// The maximum number of services in a namespace; creating another is rejected. Source: Cloud Map quotas.
 pub const NAMES_PER_NAMESPACE: usize = 10_000;
 
-/// See [`NAMESPACES`].
+/// The maximum number of manually registered instances per service; registering another is rejected. Source: Cloud Map
+/// quotas.
 pub const INSTANCES_PER_NAME: usize = 1_000;
 
-/// Attributes of an instance, and of a name. See [`NAMESPACES`].
+/// The maximum number of attributes of an instance. Source: Cloud Map quotas.
 pub const INSTANCE_ATTRIBUTES: usize = 30;
 
-/// See [`INSTANCE_ATTRIBUTES`].
+/// The maximum number of attributes of a Cloud Map service. Source: Cloud Map quotas.
 pub const NAME_ATTRIBUTES: usize = 30;
 
-/// Changes of names that clients can ask about; older ones are forgotten.
+/// The number of recent operations that clients can query; older ones are deleted.
 pub const OPERATIONS: usize = 2_000;

@@ -1,4 +1,4 @@
-//! Cloud Map: what may be asked of namespaces, and in the files beside, of the names in them and of who is found there.
+//! Validates Cloud Map requests for namespaces, operations and tags. Services and instances are in the submodules.
 
 use std::collections::BTreeMap;
 
@@ -24,45 +24,42 @@ pub mod name;
 
 use filter::Filter;
 
-/// How long resolvers may remember that a name is not there, unless something else is said. Source: Cloud Map guide, `SOA`.
+/// The default SOA TTL: how long resolvers may cache that a name does not exist. Source: Cloud Map guide, `SOA`.
 const SOA_TTL_S: u32 = 15;
-/// Source: Cloud Map API.
+/// The maximum length of a description, and the page size of lists. Source: Cloud Map API.
 const DESCRIPTION_LENGTH: usize = 1_024;
 const PAGE: usize = 100;
-/// How long it is known what was done.
+/// How long clients can query an operation after it was performed.
 const OPERATION_MEMORY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
 
-/// A namespace that is to be made.
+/// The fields of a request that creates a namespace of any type.
 #[derive(Clone, Debug)]
 pub struct NewNamespace<'a> {
-    /// Who is asked for its names.
     pub kind: Kind,
-    /// Its name.
     pub name: &'a str,
-    /// By which a repeated request is known.
+    /// The `CreatorRequestId`, which identifies a retried request.
     pub request_id: &'a str,
-    /// For people.
     pub description: &'a str,
-    /// What people mark it with.
     pub tags: &'a [pb::Tag],
-    /// What was said of its records.
+    /// The DNS properties, which set the SOA TTL.
     pub properties: Option<&'a pb::DnsNamespaceProperties>,
 }
 
-/// What is to be another of a namespace.
+/// The fields of a request that updates a namespace of any type.
 #[derive(Clone, Debug)]
 pub struct NamespaceUpdate<'a> {
-    /// What it has to be.
+    /// The type that the namespace must have for this request.
     pub kind: Kind,
-    /// Its id or ARN.
+    /// The namespace's id or ARN.
     pub id: &'a str,
-    /// For people; nothing where it stays.
+    /// The new description. `None` leaves it unchanged.
     pub description: Option<&'a str>,
-    /// What was said of its records.
+    /// The new DNS properties, which set the SOA TTL.
     pub properties: Option<&'a pb::DnsNamespaceProperties>,
 }
 
-/// CreateHttpNamespace, CreatePrivateDnsNamespace and CreatePublicDnsNamespace: the id of what was done.
+/// Validates a `CreateHttpNamespace`, `CreatePrivateDnsNamespace` or `CreatePublicDnsNamespace` request. Returns the
+/// operation id.
 pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -> Decided<String> {
     check_name(new.name, new.kind)?;
     check_description(new.description)?;
@@ -87,7 +84,7 @@ pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -
     Ok((operation, Some(command)))
 }
 
-/// A namespace without DNS, and the command that makes it.
+/// Builds an HTTP namespace, which has no DNS records, and the command that creates it.
 pub(crate) fn make_http(
     name: &str,
     view: &State,
@@ -95,7 +92,8 @@ pub(crate) fn make_http(
 ) -> Result<(Namespace, Command), ApiError> {
     let new =
         NewNamespace { kind: Kind::Http, name, request_id: "", description: "", tags: &[], properties: None };
-    // Other services have other names for what is invalid.
+    // The caller is another AWS service, which reports `InvalidParameterException` instead of Cloud Map's
+    // `InvalidInput`.
     let told = |error: ApiError| ApiError::invalid(error.message);
     check_name(name, Kind::Http).map_err(told)?;
     if view.discovery().namespaces().count() >= NAMESPACES {
@@ -104,7 +102,7 @@ pub(crate) fn make_http(
     make(&new, admission).map(|(namespace, _, command)| (namespace, command)).map_err(told)
 }
 
-/// The namespace, the id of what was done, and the command.
+/// Builds a new namespace, and returns it with the operation id and the command that creates it.
 fn make(new: &NewNamespace<'_>, admission: &mut Admission) -> Result<(Namespace, String, Command), ApiError> {
     let namespace = Namespace {
         id: id("ns", &mut admission.ids),
@@ -124,7 +122,8 @@ fn make(new: &NewNamespace<'_>, admission: &mut Admission) -> Result<(Namespace,
     Ok((namespace, operation, command))
 }
 
-/// UpdateHttpNamespace, UpdatePrivateDnsNamespace and UpdatePublicDnsNamespace: the id of what was done.
+/// Validates an `UpdateHttpNamespace`, `UpdatePrivateDnsNamespace` or `UpdatePublicDnsNamespace` request. Returns the
+/// operation id.
 pub fn update(change: &NamespaceUpdate<'_>, view: &State, admission: &mut Admission) -> Accepted<String> {
     let known = find(change.id, view)?;
     if known.kind != change.kind {
@@ -141,7 +140,7 @@ pub fn update(change: &NamespaceUpdate<'_>, view: &State, admission: &mut Admiss
     Ok((done.id.clone(), command(Change::PutNamespace(Box::new(next)), Some(done))))
 }
 
-/// DeleteNamespace: the id of what was done.
+/// Validates a `DeleteNamespace` request. Returns the operation id.
 pub fn delete(
     request: &pb::DeleteNamespaceRequest,
     view: &State,
@@ -155,7 +154,7 @@ pub fn delete(
     Ok((done.id.clone(), command(Change::DeleteNamespace(known.id.clone()), Some(done))))
 }
 
-/// GetNamespace.
+/// Returns the namespace for a `GetNamespace` request.
 pub fn get(request: &pb::GetNamespaceRequest, view: &State) -> Result<pb::Namespace, ApiError> {
     let found = find(request.id(), view)?;
     let summary = summary(found, view);
@@ -173,7 +172,7 @@ pub fn get(request: &pb::GetNamespaceRequest, view: &State) -> Result<pb::Namesp
     })
 }
 
-/// ListNamespaces.
+/// Returns a page of namespaces for a `ListNamespaces` request.
 pub fn list(
     request: &pb::ListNamespacesRequest,
     view: &State,
@@ -196,7 +195,7 @@ pub fn list(
     cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
-/// GetOperation.
+/// Returns the operation for a `GetOperation` request.
 pub fn get_operation(
     request: &pb::GetOperationRequest,
     view: &State,
@@ -211,7 +210,7 @@ pub fn get_operation(
         id: Some(found.id.clone()),
         owner_account: Some(view.scope().account.clone()),
         r#type: Some(found.kind.clone()),
-        // All of it was one entry of the log.
+        // An operation is recorded in the same log entry as its change, so it has always succeeded.
         status: Some("SUCCESS".to_owned()),
         create_date: Some(found.at.to_message()),
         update_date: Some(found.at.to_message()),
@@ -220,7 +219,7 @@ pub fn get_operation(
     })
 }
 
-/// ListOperations.
+/// Returns a page of operations for a `ListOperations` request.
 pub fn list_operations(
     request: &pb::ListOperationsRequest,
     view: &State,
@@ -240,7 +239,7 @@ pub fn list_operations(
             "SERVICE_ID" => filter.matches(target("SERVICE")),
             "TYPE" => filter.matches(&done.kind),
             "UPDATE_DATE" => filter.matches_time(done.at),
-            // The filter has a name of its own for it. Source: Cloud Map API, `OperationFilter`.
+            // The `STATUS` filter spells success as `SUCCEED`. Source: Cloud Map API, `OperationFilter`.
             _ => filter.matches("SUCCESS") || filter.matches("SUCCEED"),
         })
     };
@@ -251,7 +250,7 @@ pub fn list_operations(
     cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
-/// TagResource and UntagResource.
+/// Validates a `TagResource` or `UntagResource` request.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let put = tags(put)?;
     let changed = |known: &BTreeMap<String, String>| {
@@ -273,7 +272,7 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
     Ok(((), command(change, None)))
 }
 
-/// ListTagsForResource.
+/// Returns the tags of a namespace or service for a `ListTagsForResource` request.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let tags = match tagged(arn, view)? {
         Tagged::Namespace(known) => &known.tags,
@@ -297,7 +296,7 @@ fn tagged<'a>(arn: &str, view: &'a State) -> Result<Tagged<'a>, ApiError> {
     })
 }
 
-/// The namespace of an id or an ARN.
+/// Looks up a namespace by id or ARN.
 pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiError> {
     let id = id_of("namespace", reference)?;
     let found = view.discovery().namespace(id);
@@ -307,7 +306,8 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiEr
     })
 }
 
-/// There is one network for all, which every namespace is in. Ids that were made elsewhere will do.
+/// Checks that the VPC id of a private namespace is not empty. Namespaces are not restricted to a VPC, so any id is
+/// accepted, including one from AWS.
 pub fn check_vpc(id: &str, view: &State) -> Result<(), ApiError> {
     let own = subnet::id("vpc", &view.scope().region);
     if id.is_empty() {
@@ -316,7 +316,7 @@ pub fn check_vpc(id: &str, view: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// What a namespace may be called.
+/// Checks that `name` is valid for a namespace of this type.
 fn check_name(name: &str, kind: Kind) -> Result<(), ApiError> {
     let longest = if kind.has_records() { 253 } else { 1_024 };
     let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic());
@@ -334,7 +334,7 @@ fn check_name(name: &str, kind: Kind) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether resolvers can ask for it.
+/// Whether `name` is a valid DNS name.
 pub(crate) fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -356,7 +356,7 @@ fn soa_ttl(properties: Option<&pb::DnsNamespaceProperties>) -> Result<Option<u32
     given.map(|given| ttl("SOA", given)).transpose()
 }
 
-/// Seconds for which an answer may be remembered. Source: Cloud Map API, `RecordTTL`.
+/// Validates a DNS TTL in seconds. Source: Cloud Map API, `RecordTTL`.
 fn ttl(of: &str, given: i64) -> Result<u32, ApiError> {
     let allowed = u32::try_from(given).ok().filter(|ttl_s| i32::try_from(*ttl_s).is_ok());
     allowed
@@ -366,7 +366,7 @@ fn ttl(of: &str, given: i64) -> Result<u32, ApiError> {
 fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
     let names = view.discovery().names_in(&namespace.id).count();
     let dns_properties = namespace.kind.has_records().then(|| pb::DnsProperties {
-        // Nobody serves zones by their ids, and clients want one.
+        // No Route 53 zone exists for a namespace, but clients expect a zone id, so derive one.
         hosted_zone_id: Some(namespace.id.replace("ns-", "Z").to_uppercase()),
         soa: Some(pb::Soa { ttl: Some(i64::from(namespace.ttl_s)) }),
     });
@@ -379,7 +379,7 @@ fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
         description: some(&namespace.description),
         service_count: i32::try_from(names).ok(),
         properties: Some(pb::NamespaceProperties {
-            // Terraform's provider reads it of every kind, and ends without it.
+            // The Terraform provider reads `DnsProperties` for every namespace type, and crashes if it is absent.
             dns_properties: Some(dns_properties.unwrap_or_default()),
             http_properties: Some(pb::HttpProperties { http_name: Some(namespace.name.clone()) }),
         }),
@@ -387,12 +387,12 @@ fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
     }
 }
 
-/// The command for a change, and for what clients hear of it.
+/// Builds the log command for a Cloud Map change and the operation that records it.
 pub(crate) fn command(change: Change, operation: Option<Operation>) -> Command {
     Command::Discovery(Box::new(servicediscovery::Command { change, operation }))
 }
 
-/// What is done with these.
+/// Creates the record of an operation of type `kind` on `targets`, with a new id.
 fn operation<const N: usize>(
     kind: &str,
     targets: [(&str, String); N],
@@ -403,7 +403,8 @@ fn operation<const N: usize>(
     Operation { id, kind: kind.to_owned(), at: admission.now, targets: targets.collect() }
 }
 
-/// Such as `ns-` and 16 letters and digits. Never one that was there before: clients remember them.
+/// Generates a random id such as `ns-` followed by 16 letters and digits. Ids must never be reused, because clients
+/// store them.
 pub(crate) fn id(kind: &str, ids: &mut Ids) -> String {
     format!("{kind}-{}", letters(ids, 16))
 }
@@ -419,7 +420,7 @@ fn letters(ids: &mut Ids, count: usize) -> String {
     std::iter::repeat_with(&mut next).take(count.min(24)).collect()
 }
 
-/// The id in a reference, which may be an ARN.
+/// Extracts the resource id from `reference`, which is an id or an ARN.
 fn id_of<'a>(kind: &str, reference: &'a str) -> Result<&'a str, ApiError> {
     if reference.is_empty() {
         return Err(invalid("An ID can not be blank."));
@@ -439,7 +440,7 @@ fn cut<T>(
     Ok(as_input(page::parse(next_token, max_results, PAGE))?.cut(items, Order::Ascending, key))
 }
 
-/// What other services call an invalid parameter.
+/// Converts an error from shared validation code to Cloud Map's `InvalidInput`.
 fn as_input<T>(checked: Result<T, ApiError>) -> Result<T, ApiError> {
     checked.map_err(|error| invalid(error.message))
 }
@@ -453,7 +454,7 @@ fn too_many(what: &str, limit: usize) -> ApiError {
     ApiError::new(Exception::DiscoveryLimitExceeded, text)
 }
 
-/// What is empty is not shown.
+/// Returns `None` for an empty string, so that the field is omitted from the response.
 fn some(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }

@@ -16,12 +16,12 @@ pub mod table;
 // === impl State ===
 
 impl State {
-    /// Namespaces and names.
+    /// Returns the Cloud Map tables.
     pub fn discovery(&self) -> &Tables {
         &self.discovery
     }
 
-    /// The Cloud Map services that belong to an ECS service, by id.
+    /// Returns the Cloud Map services that an ECS service owns, sorted by id.
     pub fn names_of_service<'a>(&'a self, key: &ServiceKey) -> impl Iterator<Item = &'a Name> + use<'a> {
         let ids = self.index.names_by_owner.get(key);
         ids.into_iter().flatten().filter_map(|id| self.discovery.name(id))

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::Protocol;
 use super::message::Message;
 
-/// Characters of a message; the rest is cut off. Discord's limit is 2,000.
+/// The maximum characters of a chat message; longer text is truncated. Discord's limit is 2,000.
 const LENGTH: usize = 1_800;
 
-/// The body of the request to the webhook at this URL.
+/// Returns the JSON request body that posts `message` to the chat webhook at `url`.
 pub fn body(message: &Message, url: &str) -> String {
     let mut text = sentence(message);
     if let Some((end, _)) = text.char_indices().nth(LENGTH) {
@@ -17,7 +17,7 @@ pub fn body(message: &Message, url: &str) -> String {
     if url.contains("/api/webhooks/") && !url.contains("/slack") {
         return json!({"content": text, "allowed_mentions": {"parse": []}}).to_string();
     }
-    // Stop reasons and published texts must not mention anybody or disguise a link.
+    // Escape the text, so that stop reasons and published messages cannot mention chat users or disguise a link.
     let mut text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     for everyone in ["all", "channel", "everyone", "here"] {
         text = text.replace(&format!("@{everyone}"), &format!("@\u{200b}{everyone}"));
@@ -75,7 +75,7 @@ fn string(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The last part of an ARN.
+/// Returns the part of an ARN after its last slash.
 fn name(arn: &Value) -> &str {
     string(arn).rsplit('/').next().unwrap_or_default()
 }

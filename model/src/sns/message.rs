@@ -9,50 +9,51 @@ use super::{Protocol, Subscription};
 use crate::core::arn::uuid;
 use crate::core::time::Timestamp;
 
-/// A message as it waits in the outbox.
+/// An SNS message, in the form in which the outbox stores it until delivery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Message {
-    /// A UUID.
+    /// The message id, a UUID.
     pub id: String,
-    /// Whether it asks the subscriber to confirm. Then it has no text.
+    /// Whether this is a request to confirm a subscription. A confirmation request has no text.
     pub is_confirmation: bool,
-    /// When it was published.
+    /// When the message was published.
     pub at: Timestamp,
-    /// May be empty.
+    /// The subject line, or empty if there is none.
     pub subject: String,
-    /// For the protocols without a text of their own.
+    /// The default message text, used for protocols that have no entry in `texts`.
     pub text: String,
-    /// By protocol.
+    /// Protocol-specific message texts, keyed by protocol name.
     pub texts: BTreeMap<String, String>,
-    /// The type and the value, by name. A binary value is in base64.
+    /// The data type and value of each message attribute, keyed by name. Binary values are base64-encoded.
     pub attributes: BTreeMap<String, (String, String)>,
 }
 
 // === impl Message ===
 
 impl Message {
-    /// A notification with one text for all protocols.
+    /// Creates a notification with one text for all protocols.
     pub fn new(id: u128, text: String, now: Timestamp) -> Self {
         Self { id: uuid(id), at: now, text, ..Self::default() }
     }
 
-    /// The payload of a delivery.
+    /// Serialises the message as the JSON payload of an outbox delivery.
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("texts and numbers have a JSON form")
     }
 
-    /// The text for a protocol.
+    /// Returns the message text for `protocol`, or the default text if it has no specific one.
     pub fn text_for(&self, protocol: Protocol) -> &str {
         self.texts.get(protocol.as_str()).unwrap_or(&self.text)
     }
 
-    /// As in the header `x-amz-sns-message-type`.
+    /// Returns the message type, as sent in the `x-amz-sns-message-type` header.
     pub fn kind(&self) -> &'static str {
         if self.is_confirmation { "SubscriptionConfirmation" } else { "Notification" }
     }
 
-    /// SNS's JSON document, without a signature. Only a confirmation has the token and the URL.
+    /// Returns the message in SNS's JSON envelope, without a signature. Only a subscription confirmation includes
+    /// `token` and `subscribe_url`.
     pub fn envelope(&self, subscription: &Subscription, token: &str, subscribe_url: &str) -> String {
         let topic = subscription.topic_arn();
         let time = chrono::DateTime::from_timestamp_millis(self.at.unix_ms()).unwrap_or_default();
@@ -84,7 +85,8 @@ impl Message {
         format!("{document:#}")
     }
 
-    /// The attributes as filter policies see them. Binary ones are left out, as on AWS.
+    /// Returns the message attributes as the JSON that filter policies match against. Binary attributes are omitted, as
+    /// on AWS.
     pub(super) fn attribute_values(&self) -> Value {
         let values = self.attributes.iter().filter_map(|(name, (kind, value))| {
             let value = match kind.as_str() {

@@ -1,4 +1,4 @@
-//! Subscriptions and the fan-out. The API tests cover the delivery.
+//! Tests of SNS subscriptions and message fan-out. The API tests cover delivery.
 
 use berth_proto::sns::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -84,7 +84,7 @@ fn a_message_reaches_the_confirmed_subscribers_whose_filters_match() {
         let endpoint = format!("https://chat.example.com/{index}");
         expected.push((subscribe(&mut world, &topic, ("chat", &endpoint), attributes).unwrap(), count));
     }
-    // Only its confirmation.
+    // The unconfirmed email subscription receives only its confirmation request.
     expected.push((subscribe(&mut world, &topic, ("email", "a@example.com"), json!({})).unwrap(), 1));
     let mut request: pb::PublishRequest = message(&json!({"TopicArn": topic, "Message": r#"{"job": "a"}"#}));
     request

@@ -1,4 +1,4 @@
-//! The operations of SNS on topics.
+//! Validates SNS requests that operate on topics.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +21,12 @@ pub mod subscription;
 
 pub use publish::publish;
 
-/// Source: SNS API, `CreateTopic`.
+/// The maximum length of a topic name. Source: SNS API, `CreateTopic`.
 const NAME_LENGTH: usize = 256;
 const NO_FIFO: &str = "FIFO topics are not supported.";
 
-/// CreateTopic. Returns the ARN, also of a topic that exists with the same settings.
+/// Validates `CreateTopic` and returns the topic's ARN. Succeeds without a change if the topic exists with the same
+/// settings.
 pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission) -> Decided<String> {
     let name = request.name();
     if name.ends_with(".fifo") {
@@ -66,14 +67,14 @@ pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission)
     }
 }
 
-/// DeleteTopic. As on AWS, a topic that does not exist is no error.
+/// Validates `DeleteTopic`. As on AWS, deleting a topic that does not exist succeeds.
 pub fn delete(request: &pb::DeleteTopicRequest, view: &State, _: &mut Admission) -> Decided<()> {
     check_arn(request.topic_arn())?;
     let topic = view.sns.topic(request.topic_arn(), view.scope());
     Ok(((), topic.map(|topic| command(Change::DeleteTopic(topic.name.clone())))))
 }
 
-/// ListTopics.
+/// Returns the response to `ListTopics`.
 pub fn list(request: &pb::ListTopicsRequest, view: &State) -> Result<pb::ListTopicsResponse, ApiError> {
     let page =
         bounds(request.next_token())?.cut(view.sns.topics.keys(), Order::Ascending, |name| (*name).clone());
@@ -82,7 +83,7 @@ pub fn list(request: &pb::ListTopicsRequest, view: &State) -> Result<pb::ListTop
     Ok(pb::ListTopicsResponse { topics: topics.collect(), next_token: page.next_token })
 }
 
-/// GetTopicAttributes.
+/// Returns the response to `GetTopicAttributes`.
 pub fn attributes(
     request: &pb::GetTopicAttributesRequest,
     view: &State,
@@ -104,7 +105,7 @@ pub fn attributes(
     Ok(pb::GetTopicAttributesResponse { attributes: fixed.chain(topic.attributes.clone()).collect() })
 }
 
-/// SetTopicAttributes.
+/// Validates `SetTopicAttributes`.
 pub fn set_attribute(
     request: &pb::SetTopicAttributesRequest,
     view: &State,
@@ -115,17 +116,17 @@ pub fn set_attribute(
     Ok(((), replace(topic)))
 }
 
-/// TagResource.
+/// Validates `TagResource`.
 pub fn tag(request: &pb::TagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     retag(tagged(request.resource_arn(), view)?, pairs(&request.tags)?, &[])
 }
 
-/// UntagResource.
+/// Validates `UntagResource`.
 pub fn untag(request: &pb::UntagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     retag(tagged(request.resource_arn(), view)?, BTreeMap::new(), &request.tag_keys)
 }
 
-/// ListTagsForResource.
+/// Returns the response to `ListTagsForResource`.
 pub fn tags(
     request: &pb::ListTagsForResourceRequest,
     view: &State,
@@ -136,12 +137,12 @@ pub fn tags(
     })
 }
 
-/// An `InvalidParameter` error.
+/// Creates an `InvalidParameter` error.
 pub fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(SnsError::InvalidParameter.into(), message)
 }
 
-/// Sets one attribute. An empty value restores its default.
+/// Sets one topic attribute. An empty value restores the default.
 fn set(topic: &mut Topic, name: &str, value: &str, scope: &Scope) -> Result<(), ApiError> {
     let is_valid = match (name, value) {
         ("Policy", "") => {
@@ -203,7 +204,7 @@ fn store(
     Ok(())
 }
 
-/// Whether a text can be a subject or a display name.
+/// Returns whether `text` is a valid message subject or topic display name.
 fn is_line(text: &str) -> bool {
     text.chars().count() <= SUBJECT_LENGTH && !text.contains(char::is_control)
 }
@@ -212,7 +213,7 @@ fn is_object(text: &str) -> bool {
     serde_json::from_str::<Value>(text).is_ok_and(|value| value.is_object())
 }
 
-/// Source: the policy of a new topic on AWS.
+/// Returns the default policy of a topic. Source: the policy of a new topic on AWS.
 fn default_policy(name: &str, scope: &Scope) -> Document {
     let actions = "GetTopicAttributes SetTopicAttributes AddPermission RemovePermission DeleteTopic Subscribe \
                    ListSubscriptionsByTopic Publish";

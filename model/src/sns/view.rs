@@ -1,4 +1,4 @@
-//! Who may publish to a topic, and who receives a message.
+//! Decides which services may publish to a topic, and which subscriptions receive a message.
 
 use serde_json::Value;
 
@@ -9,17 +9,17 @@ use crate::events::pattern::{Fields, Pattern};
 use crate::iam::policy::{self, Attached, Caller, Context, Policies, Request};
 use crate::state::State;
 
-/// The service principal of alarms.
+/// The service principal as which CloudWatch alarms publish.
 pub const ALARMS: &str = "cloudwatch.amazonaws.com";
 
-/// The topic with this ARN, or why there is none.
+/// Returns the topic with this ARN, or an error message if it does not exist.
 pub fn topic<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, String> {
     view.sns.topic(arn, view.scope()).ok_or_else(|| format!("The topic {arn} does not exist in this region."))
 }
 
 /// Checks that the policy of a topic lets a service publish on behalf of `source_arn`.
 ///
-/// As on AWS, the default policy admits alarms, which send `aws:SourceOwner`, and not rules.
+/// As on AWS, the default policy allows CloudWatch alarms, which send `aws:SourceOwner`, but not EventBridge rules.
 pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &State) -> Result<(), String> {
     let (arn, account) = (super::topic_arn(view.scope(), &topic.name), view.scope().account.as_str());
     let mut context = Context::default();
@@ -45,7 +45,8 @@ pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &Stat
     Err(format!("The policy of the topic {} does not allow sns:Publish for {service}.", topic.name))
 }
 
-/// The command that sends a message to those subscribers of a topic who want it, if there are any.
+/// Returns the command that sends a message to the topic's confirmed subscriptions whose filter policies match, or
+/// `None` if there are none.
 pub fn fan_out(topic_arn: &str, message: &Message, view: &State) -> Option<Command> {
     let body = std::cell::LazyCell::new(|| serde_json::from_str::<Value>(&message.text).unwrap_or_default());
     let attributes = message.attribute_values();
@@ -73,7 +74,7 @@ pub(super) fn send(message: &Message, subscriptions: Vec<String>) -> Command {
 // === impl State ===
 
 impl State {
-    /// Topics and subscriptions.
+    /// Returns the region's SNS topics and subscriptions.
     pub fn sns(&self) -> &Tables {
         &self.sns
     }

@@ -6,38 +6,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::ssm::parameter::ParameterVersion;
 
-/// The next value of a parameter, or the first.
+/// Creates a parameter, or adds a new version to an existing one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutParameter {
-    /// Its name.
     pub name: String,
-    /// The value. Void unless its number is the next.
+    /// The new version. The command is rejected unless its number is one more than the parameter's latest.
     pub version: ParameterVersion,
-    /// Tags of a new one, by their keys.
+    /// The tags to set if the command creates the parameter.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
 }
 
-/// A change of the tags of a parameter.
+/// Adds tags to a parameter or removes tags from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagParameter {
-    /// Its name.
     pub name: String,
-    /// Those it gets, by their keys.
+    /// The tags to add or overwrite.
     pub set: BTreeMap<String, String>,
-    /// The keys of those it loses.
+    /// The keys of the tags to remove.
     pub removed: Vec<String>,
 }
 
-/// A change of the labels of a version of a parameter.
+/// Adds labels to a parameter version or removes labels from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelParameter {
-    /// The parameter's name.
     pub name: String,
-    /// The version.
     pub version: u64,
-    /// Those it gets. Whichever version has one of them loses it.
+    /// The labels to add. A label that is on another version of the parameter is moved.
     pub set: Vec<String>,
-    /// Those it loses.
+    /// The labels to remove.
     pub removed: Vec<String>,
 }

@@ -1,17 +1,17 @@
 //! The limits of Systems Manager, and what happens when each is reached.
 
-/// Parameters; one more is refused. Source: SSM quotas.
+/// The maximum number of parameters. Creating another is rejected. Source: SSM quotas.
 pub const PARAMETERS: usize = 10_000;
 
-/// Values that a parameter remembers; the oldest goes first. One that has a label stays, and the next value is refused.
-/// Source: SSM quotas.
+/// The maximum number of versions retained per parameter. A new version evicts the oldest; if the oldest has a label,
+/// the new version is rejected instead. Source: SSM quotas.
 pub const PARAMETER_VERSIONS: usize = 100;
 
-/// Labels of one version of a parameter; one more is refused. Source: SSM quotas.
+/// The maximum number of labels on one parameter version. Adding another is rejected. Source: SSM quotas.
 pub const LABELS_PER_PARAMETER_VERSION: usize = 10;
 
-/// Bytes of the value of a parameter of the standard tier; a longer one is refused. Source: SSM quotas.
+/// The maximum size in bytes of a standard-tier parameter value. Longer values are rejected. Source: SSM quotas.
 pub const STANDARD_PARAMETER_BYTES: usize = 4_096;
 
-/// Bytes of the value of a parameter of the advanced tier; a longer one is refused. Source: SSM quotas.
+/// The maximum size in bytes of an advanced-tier parameter value. Longer values are rejected. Source: SSM quotas.
 pub const ADVANCED_PARAMETER_BYTES: usize = 8_192;

@@ -1,6 +1,6 @@
-//! Parameters: named values that task definitions refer to, as the Systems Manager keeps them.
+//! Systems Manager parameters: named values that task definitions refer to.
 //!
-//! A value is sealed by whoever proposes it, whatever its type: the state never holds one in the clear.
+//! Values of every type are encrypted before they are proposed, so the state never holds a value in plaintext.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,55 +10,53 @@ use serde::{Deserialize, Serialize};
 use crate::core::time::Timestamp;
 use crate::ssm::limits::PARAMETER_VERSIONS;
 
-/// What a value is.
+/// The type of a parameter's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ParameterType {
-    /// A text.
     String,
-    /// Texts, separated by commas.
+    /// A comma-separated list of strings.
     StringList,
-    /// A text that is shown only to those who ask for it.
+    /// A string that is returned in plaintext only if the request sets `WithDecryption`.
     SecureString,
 }
 
-/// One value that a parameter had, or has.
+/// One version of a parameter: a value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParameterVersion {
-    /// Counts up from 1.
+    /// The version number, starting at 1.
     pub version: u64,
-    /// What it is.
     pub kind: ParameterType,
-    /// The value, encrypted under the cluster's sealing key.
+    /// The value, encrypted with the installation's sealing key.
     pub sealed_value: Vec<u8>,
-    /// What is said of the parameter from this version on.
+    /// The parameter's description as of this version.
     pub description: String,
-    /// The key that the writer named. Echoed: values are sealed under the cluster's own.
+    /// The KMS key id from the request. It is only echoed back: values are always encrypted with the installation's
+    /// sealing key.
     pub key_id: String,
-    /// `Standard` or `Advanced`.
+    /// The parameter tier: `Standard` or `Advanced`.
     pub tier: String,
-    /// Such as `text`.
+    /// The parameter's `DataType`, such as `text`.
     pub data_type: String,
-    /// When it was written.
     pub written_at: Timestamp,
-    /// By whom.
+    /// The principal that wrote this version.
     pub written_by: String,
-    /// Names that were given to it. Each is on one version of a parameter at a time.
+    /// The labels on this version. A label is on at most one version of a parameter at a time.
     #[serde(default)]
     pub labels: Vec<String>,
-    /// A regular expression that this value matches, and later ones unless they set another. Empty: none.
+    /// A regular expression that this value matches. Later versions must match it too, unless they set another. Empty
+    /// if there is no pattern.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub allowed_pattern: String,
 }
 
-/// A parameter.
+/// A Systems Manager parameter with its version history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parameter {
-    /// Its name, a path or a word.
+    /// The name: a path such as `/prod/db`, or a single word.
     pub name: String,
-    /// Its values, oldest first; when there are too many, the oldest without a label goes. Never empty. They are shared, so
-    /// that a write does not copy the history.
+    /// The versions, oldest first. Never empty. At the limit, the oldest version without a label is evicted. Each is in
+    /// an `Arc`, so that a write does not copy the history.
     pub versions: Vec<Arc<ParameterVersion>>,
-    /// Tags by their keys.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
 }
@@ -66,10 +64,9 @@ pub struct Parameter {
 // === impl ParameterType ===
 
 impl ParameterType {
-    /// Every type.
     pub const ALL: [Self; 3] = [Self::String, Self::StringList, Self::SecureString];
 
-    /// As the API spells it.
+    /// Returns the type's name in the SSM API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::String => "String",
@@ -82,22 +79,22 @@ impl ParameterType {
 // === impl Parameter ===
 
 impl Parameter {
-    /// The value that it has.
+    /// Returns the latest version of the parameter.
     pub fn latest(&self) -> &ParameterVersion {
         self.versions.last().expect("a parameter is made with its first version and keeps its last")
     }
 
-    /// A value that it has or had.
+    /// Returns the version with this number, if it is still retained.
     pub fn version(&self, version: u64) -> Option<&ParameterVersion> {
         self.versions.iter().find(|known| known.version == version).map(Arc::as_ref)
     }
 
-    /// The value that has this label.
+    /// Returns the version that has this label.
     pub fn labelled(&self, label: &str) -> Option<&ParameterVersion> {
         self.versions.iter().find(|known| known.labels.iter().any(|one| one == label)).map(Arc::as_ref)
     }
 
-    /// What a sealed value is bound to.
+    /// Returns the encryption context that binds an encrypted value to the parameter `name`.
     pub fn seal_of(name: &str) -> String {
         format!("parameter:{name}")
     }
@@ -110,7 +107,7 @@ impl Parameter {
         self.versions.push(Arc::new(version));
     }
 
-    /// Gives a version labels, which it takes from whichever has them.
+    /// Adds `labels` to a version, and removes them from all other versions.
     pub(crate) fn label(&mut self, version: u64, labels: &[String]) {
         for known in self.versions.iter_mut().map(Arc::make_mut) {
             known.labels.retain(|label| !labels.contains(label));
@@ -120,7 +117,7 @@ impl Parameter {
         }
     }
 
-    /// Takes labels from a version.
+    /// Removes `labels` from a version.
     pub(crate) fn unlabel(&mut self, version: u64, labels: &[String]) {
         let known = self.versions.iter_mut().find(|known| known.version == version).map(Arc::make_mut);
         known.into_iter().for_each(|known| known.labels.retain(|label| !labels.contains(label)));

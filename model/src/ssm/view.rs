@@ -8,12 +8,12 @@ use crate::state::State;
 // === impl State ===
 
 impl State {
-    /// A parameter by its name.
+    /// Returns the parameter with exactly this name.
     pub fn parameter(&self, name: &str) -> Option<&Arc<Parameter>> {
         self.parameters.get(name)
     }
 
-    /// Every parameter, by name.
+    /// Returns all parameters, ordered by name.
     pub fn parameters(&self) -> impl Iterator<Item = &Arc<Parameter>> {
         self.parameters.values()
     }

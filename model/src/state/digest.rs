@@ -6,9 +6,11 @@ use crate::core::canonical;
 // === impl Installation ===
 
 impl Installation {
-    /// A hash of everything that a snapshot stores, the revision included. It reads the whole state, and copies none of it.
+    /// Returns a hash of everything that a snapshot stores, including the revision. Reads the whole state without
+    /// copying it.
     ///
-    /// Fields that are empty, zero or absent do not count, so versions that differ only in new fields agree.
+    /// Fields that are empty, zero or absent are skipped, so Berth versions that differ only in new fields compute the
+    /// same digest.
     pub fn digest(&self) -> u128 {
         canonical::digest(&(self, &self.home, &self.regions))
     }

@@ -1,38 +1,32 @@
-//! What was: things that are over, and lines that tell of them.
+//! Records of the past: resources that have ended, and the entries of the event history.
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{ClusterName, InstanceId, Revision, ServiceKey, ServiceName, TaskId};
 use crate::core::time::Timestamp;
 
-/// Something that is over and still describable.
+/// A resource that was deleted or has stopped, but that the API can still describe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ended {
-    /// A cluster.
     Cluster(ClusterName),
-    /// A service.
     Service(ServiceKey),
-    /// An instance.
     Instance(InstanceId),
-    /// A task.
     Task(TaskId),
 }
 
-/// One line of what happened.
+/// One event in the history of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry {
-    /// Revision at which it happened.
+    /// The state revision at which the event happened.
     pub revision: Revision,
-    /// When.
     pub at: Timestamp,
-    /// In which cluster.
     pub cluster: ClusterName,
-    /// Of which service, if of one.
+    /// The service that the event concerns, if any.
     pub service: Option<ServiceName>,
-    /// `cluster`, `service`, `task` or `container-instance`.
+    /// The type of the affected resource, such as `cluster`, `service`, `task`, `container-instance` or `volume`.
     pub kind: String,
-    /// Name or id.
+    /// The name or id of the affected resource.
     pub id: String,
-    /// For people.
+    /// A human-readable description of the event.
     pub message: String,
 }

@@ -1,4 +1,4 @@
-//! Keys by what refers to them: derived from the tables, and never stored.
+//! Secondary indexes on the state. They are derived from the tables and never stored.
 
 use core::net::Ipv4Addr;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::servicediscovery::Name;
 
-/// Keys by what refers to them.
+/// The secondary indexes of one region, such as task ids by cluster, by service and by container instance.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Index {
     pub(crate) tasks_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
     pub(crate) tasks_by_service: OrdMap<ServiceKey, OrdSet<TaskId>>,
     pub(crate) tasks_by_instance: OrdMap<InstanceId, OrdSet<TaskId>>,
     pub(crate) standalone_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
-    /// The same tasks by the group that spread and `distinctInstance` count.
+    /// Standalone tasks by cluster and task group. The spread strategy and `distinctInstance` count tasks per group.
     pub(crate) standalone_by_group: OrdMap<(ClusterName, Arc<str>), OrdSet<TaskId>>,
-    /// Tasks that wait for a place.
+    /// Queued tasks, which wait for placement.
     pub(crate) queued_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
     pub(crate) instances_by_cluster: OrdMap<ClusterName, OrdSet<InstanceId>>,
-    /// Tasks that were started in the place of others.
+    /// Tasks that were started as replacements for other tasks (`scheduling.replaces`).
     pub(crate) moved_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
-    /// Tasks with an address from their subnet, stopped ones included.
+    /// Tasks that have an IP address from their VPC subnet, including stopped tasks.
     pub(crate) tasks_by_address: OrdSet<(Ipv4Addr, TaskId)>,
-    /// DAEMON services, which every placement asks for.
+    /// DAEMON services. Indexed because every placement looks them up.
     pub(crate) daemons: OrdSet<ServiceKey>,
-    /// The ids of the security groups with each name, which is unique only in a VPC.
+    /// Security group ids by group name. A name is unique only within a VPC.
     pub(crate) groups_by_name: OrdMap<String, OrdSet<String>>,
     /// The ids of the Cloud Map services that belong to an ECS service.
     pub(crate) names_by_owner: OrdMap<ServiceKey, OrdSet<String>>,
@@ -114,13 +114,13 @@ impl Index {
         }
     }
 
-    /// The task waits no more, if it ever did.
+    /// Removes a task from the index of queued tasks. Does nothing if it was not queued.
     pub(crate) fn leave_queue(&mut self, task: &Task) {
         remove_from(&mut self.queued_by_cluster, &task.cluster, &task.id);
     }
 }
 
-/// Takes a member out of the set under a key, and the key away with its last member.
+/// Removes `value` from the set stored under `key`, and removes the key if its set becomes empty.
 pub(super) fn remove_from<K: Ord + Clone, V: Ord + Clone>(
     index: &mut OrdMap<K, OrdSet<V>>,
     key: &K,

@@ -1,6 +1,6 @@
-//! The whole replicated state: the regions, and what they share.
+//! The whole replicated state: the regions, and the data that they share.
 //!
-//! A region's [`State`] has none of these fields, so code that was given a region cannot read them by mistake.
+//! A region's [`State`] has none of the shared fields, so code that is given one region cannot read them by mistake.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -21,47 +21,48 @@ use crate::{access, host, iam, route53, s3};
 /// Its `Serialize` covers only the shared fields. [`super::snapshot`] adds the regions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Installation {
-    /// Hexadecimal; empty before the bootstrap.
+    /// The installation's id in hexadecimal. Empty before the bootstrap.
     pub(crate) cluster_id: String,
-    /// The feature level: what every controller understands.
+    /// The feature level, which every controller supports.
     #[serde(default)]
     pub(crate) level: u32,
-    /// By id.
+    /// Access keys, keyed by id.
     pub(crate) keys: OrdMap<String, AccessKey>,
-    /// By name.
+    /// IAM roles, keyed by name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) roles: OrdMap<String, Arc<Role>>,
-    /// By URL without the scheme.
+    /// OIDC identity providers, keyed by URL without the scheme.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) identity_providers: OrdMap<String, Arc<IdentityProvider>>,
-    /// Users, groups, managed policies and instance profiles.
+    /// IAM users, groups, managed policies and instance profiles.
     #[serde(default, skip_serializing_if = "iam::Tables::is_empty")]
     pub(crate) iam: iam::Tables,
-    /// Strict mode, and the roles in audit mode.
+    /// Access control settings: strict mode, and the roles in audit mode.
     #[serde(default, skip_serializing_if = "access::Tables::is_empty")]
     pub(crate) access: access::Tables,
     /// Hosts and join tokens.
     #[serde(default, skip_serializing_if = "host::Tables::is_empty")]
     pub(crate) hosts: host::Tables,
-    /// Buckets and objects.
+    /// S3 buckets and objects.
     #[serde(default, skip_serializing_if = "s3::Tables::is_empty")]
     pub(crate) s3: s3::Tables,
-    /// Hosted zones.
+    /// Route 53 hosted zones.
     #[serde(default, skip_serializing_if = "route53::Tables::is_empty")]
     pub(crate) route53: route53::Tables,
-    /// The private CA of certificates.
+    /// The private CA that signs ACM certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) private_ca: Option<PrivateCa>,
-    /// When the newest command was issued that changed anything.
+    /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,
-    /// The times that the last reset of cluster time left behind. Commands that were in flight then are stamped with them.
+    /// The range of timestamps abandoned by the last reset of cluster time. Commands that were in flight during the
+    /// reset carry timestamps in this range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned_time: Option<(Timestamp, Timestamp)>,
-    /// The home region. Its revision is the installation's.
+    /// The home region. Its revision is also the revision of the installation.
     #[serde(skip)]
     pub(crate) home: RegionView,
-    /// The other regions.
+    /// All regions except the home region.
     #[serde(default, skip_serializing)]
     pub(crate) regions: OrdMap<Region, RegionView>,
 }
@@ -69,27 +70,27 @@ pub struct Installation {
 // === impl Installation ===
 
 impl Installation {
-    /// When the newest command was issued that changed anything, by the clock of whoever issued it.
+    /// Returns when the newest command that changed the state was issued, by the issuer's clock.
     pub fn newest(&self) -> Timestamp {
         self.newest
     }
 
-    /// The installation's id; empty before the bootstrap.
+    /// Returns the installation's id, which is empty before the bootstrap.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// An access key by its id.
+    /// Returns the access key with this id.
     pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
         self.keys.get(id)
     }
 
-    /// Every access key, by id.
+    /// Returns all access keys, ordered by id.
     pub fn access_keys(&self) -> impl Iterator<Item = &AccessKey> {
         self.keys.values()
     }
 
-    /// Changes every region, the home region included.
+    /// Applies `change` to every region, including the home region.
     pub(super) fn change_regions(&mut self, change: impl Fn(&mut State)) {
         change(self);
         for name in self.regions.clone().keys() {

@@ -1,8 +1,9 @@
-//! Texts that many tasks have in common are kept once.
+//! Interns values that many tasks have in common, so that each is in memory only once.
 //!
-//! Every command is read from the log by itself, so its names are copies of its own, and a service of a thousand tasks
-//! would keep its name a thousand times. What a task takes from its cluster, its definition, its service or the calls
-//! behind it is therefore made to refer to what is there already. Nobody can tell from a task whether it was.
+//! Every command is decoded from the log separately and has its own copies of names, so a service with a thousand tasks
+//! would hold its name a thousand times. Values that a task takes from its cluster, task definition, service or
+//! originating API call are therefore replaced with references to existing copies. Interning does not change a task's
+//! value.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::ecs::task::{Owner, Task};
 // === impl State ===
 
 impl State {
-    /// Makes a task refer to what the state has already.
+    /// Interns a task's names and settings: replaces them with references to equal values already in the state.
     pub(super) fn share(&self, task: &mut Task) {
         if let Some((name, _)) = self.clusters.get_key_value(&task.cluster) {
             task.cluster = name.clone();
@@ -31,7 +32,7 @@ impl State {
         }
     }
 
-    /// The same for a task that is in the table.
+    /// Interns the names and settings of a task that is already in the task table.
     pub(super) fn share_again(&mut self, id: TaskId) {
         let Some(known) = self.tasks.get(&id) else { return };
         let mut task = (**known).clone();
@@ -39,13 +40,13 @@ impl State {
         self.tasks.insert(id, Arc::new(task));
     }
 
-    /// A task of the same service or group; it need not be the same otherwise.
+    /// Returns another task of the same service or task group, with which `task` may be able to share values.
     fn akin(&self, task: &Task) -> Option<&Task> {
         let ids = match task.service() {
             Some(service) => self.index.tasks_by_service.get(&service),
             None => self.index.standalone_by_group.get(&(task.cluster.clone(), Arc::clone(&task.group))),
         };
-        // The newest would be best, but ids tell nothing of time.
+        // The newest task would be the best match, but task ids are not ordered by time.
         let id = ids?.get_min().filter(|id| **id != task.id)?;
         self.tasks.get(id).map(AsRef::as_ref)
     }
@@ -54,7 +55,7 @@ impl State {
 // === impl Task ===
 
 impl Task {
-    /// Refers to the parts of `other` that are the same.
+    /// Shares the allocations of `other` for the fields that are equal in both tasks.
     fn take_over(&mut self, other: &Self) {
         refer(&mut self.group, &other.group);
         refer_if_any(&mut self.started_by, other.started_by.as_ref());

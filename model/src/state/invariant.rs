@@ -1,4 +1,4 @@
-//! What must hold of every state. Tests run [`check`] after every command; it says nothing when all is well.
+//! The invariants that every state must satisfy. Tests run [`check`] after every command and expect no violations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{DeploymentStatus, Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 
-/// Something that does not hold, for people.
+/// A human-readable description of a violated invariant.
 pub type Violation = String;
 
-/// Everything that does not hold.
+/// Returns all invariant violations in `state`. Empty if the state is consistent.
 pub fn check(state: &Installation) -> Vec<Violation> {
     let mut violations = Vec::new();
     check_regions(state, &mut violations);
@@ -33,7 +33,8 @@ pub fn check(state: &Installation) -> Vec<Violation> {
     violations
 }
 
-/// A region has its own name, is not empty, and has no instance that another has.
+/// Checks that no container instance is in two regions, and that each region other than the home region is non-empty
+/// and stored under its name.
 fn check_regions(state: &Installation, violations: &mut Vec<Violation>) {
     let mut instances: BTreeSet<InstanceId> = BTreeSet::new();
     for region in state.every_region() {
@@ -49,12 +50,13 @@ fn check_regions(state: &Installation, violations: &mut Vec<Violation>) {
     }
 }
 
-/// No address is in two blocks in use, over all regions.
+/// Checks that the address blocks in use do not overlap, across all regions.
 fn check_blocks(state: &Installation, violations: &mut Vec<Violation>) {
     let mut blocks: Vec<_> = state.blocks_in_use().map(|(id, block)| (block, id)).collect();
     blocks.sort();
     for pair in blocks.windows(2) {
-        // The larger of two that begin at the same address comes first, so neighbours tell.
+        // Among blocks with the same start address the larger sorts first, so comparing neighbours is enough to detect
+        // an overlap.
         if pair[0].0.overlaps(pair[1].0) {
             violations
                 .push(format!("{} of {} overlaps {} of {}", pair[0].0, pair[0].1, pair[1].0, pair[1].1));
@@ -67,7 +69,7 @@ fn check_blocks(state: &Installation, violations: &mut Vec<Violation>) {
     }
 }
 
-/// A label or a stage says which version is meant.
+/// Checks that no parameter label or secret staging label is attached to two versions.
 fn check_labels(state: &State, violations: &mut Vec<Violation>) {
     let labels = state.parameters.values().map(|known| {
         (&known.name, known.versions.iter().flat_map(|version| &version.labels).collect::<Vec<_>>())
@@ -196,7 +198,8 @@ fn check_records(service: &Service, violations: &mut Vec<Violation>) {
     }
 }
 
-/// The reaper finds what is over here and nowhere else.
+/// Checks that `ended_at` lists exactly the stopped tasks and INACTIVE resources, because the reaper finds them only
+/// there.
 fn check_ended(state: &State, violations: &mut Vec<Violation>) {
     let tasks = state.tasks.values().filter(|task| task.is_stopped()).map(|task| Ended::Task(task.id));
     let services = state.services.values().filter(|service| service.status == ServiceStatus::Inactive);

@@ -1,4 +1,4 @@
-//! Parts of the tables in their order from a place on, for lists that come in pages.
+//! Ordered iteration over the state's tables from a given key, for paginated list operations.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 
-/// Tasks that an index has in order.
+/// Selects a set of tasks that an index holds in id order.
 #[derive(Clone, Copy, Debug)]
 pub enum TaskSet<'a> {
-    /// Those of a cluster.
+    /// The tasks of a cluster.
     Cluster(&'a ClusterName),
-    /// Those of a service.
+    /// The tasks of a service.
     Service(&'a ServiceKey),
-    /// Those on an instance.
+    /// The tasks on a container instance.
     Instance(InstanceId),
 }
 
 // === impl State ===
 
 impl State {
-    /// Tasks, stopped ones included, by id, that come after this one.
+    /// Returns the tasks of `set` in id order, starting after `after`. Includes stopped tasks.
     pub fn tasks_after(&self, set: TaskSet<'_>, after: Option<TaskId>) -> impl Iterator<Item = &Arc<Task>> {
         let ids = match set {
             TaskSet::Cluster(cluster) => self.index.tasks_by_cluster.get(cluster),
@@ -37,7 +37,7 @@ impl State {
         from(ids, after).filter_map(|id| self.tasks.get(id))
     }
 
-    /// The instances of a cluster by id that come after this one.
+    /// Returns the container instances of a cluster in id order, starting after `after`.
     pub fn instances_after(
         &self,
         cluster: &ClusterName,
@@ -46,12 +46,12 @@ impl State {
         from(self.index.instances_by_cluster.get(cluster), after).filter_map(|id| self.instances.get(id))
     }
 
-    /// The clusters by name that come after this one.
+    /// Returns clusters in name order, starting after `after`.
     pub fn clusters_after(&self, after: Option<ClusterName>) -> impl Iterator<Item = &Cluster> {
         self.clusters.range((beyond(after), Bound::Unbounded)).map(|(_, cluster)| cluster)
     }
 
-    /// The services of a cluster by name that come after this one.
+    /// Returns the services of a cluster in name order, starting after `after`.
     pub fn services_after<'a>(
         &'a self,
         cluster: &'a ClusterName,
@@ -66,7 +66,7 @@ impl State {
         services.take_while(move |(key, _)| key.cluster == *cluster).map(|(_, service)| service)
     }
 
-    /// Revisions by family and number that come after this one.
+    /// Returns task definitions ordered by family and revision, starting after `after`.
     pub fn task_definitions_after(
         &self,
         after: Option<TaskDefinitionKey>,
@@ -74,7 +74,7 @@ impl State {
         self.task_definitions.range((beyond(after), Bound::Unbounded)).map(|(_, definition)| definition)
     }
 
-    /// Revisions by family and number that come before this one, the last first.
+    /// Returns task definitions in descending order of family and revision, starting before `before`.
     pub fn task_definitions_before(
         &self,
         before: Option<TaskDefinitionKey>,
@@ -83,7 +83,7 @@ impl State {
         self.task_definitions.range(range).rev().map(|(_, definition)| definition)
     }
 
-    /// The families by name that come after this one.
+    /// Returns task definition families in name order, starting after `after`.
     pub fn families_after(&self, after: Option<Family>) -> impl Iterator<Item = &Family> {
         self.families.range((beyond(after), Bound::Unbounded)).map(|(family, _)| family)
     }

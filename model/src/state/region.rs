@@ -1,7 +1,7 @@
-//! Regions: each has tables of its own and sees nothing of the others'.
+//! Regions. Each region has separate tables and cannot see those of other regions.
 //!
-//! The home region always exists. Any other region exists from the first command that puts something into it until the
-//! last thing in it is gone.
+//! The home region always exists. Any other region exists from the first command that stores a resource in it until its
+//! last resource is deleted.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::core::id::{InstanceId, Region, TaskId};
 // === impl Installation ===
 
 impl Installation {
-    /// The state of a region, `None` and its name being the deployment's own. One with nothing in it yet is empty.
+    /// Returns the state of a region. `None` selects the home region, as does its name. A region without resources
+    /// yields an empty state.
     pub fn in_region(&self, region: Option<&Region>) -> RegionView {
         match region.filter(|region| !self.is_called(region)) {
             None => Arc::clone(&self.home),
@@ -23,7 +24,8 @@ impl Installation {
         }
     }
 
-    /// Where something is that is referred to: in the region that an ARN names, otherwise at home.
+    /// Returns the region that holds a referenced resource: the region in `reference` if it is an ARN with one,
+    /// otherwise `home`.
     pub fn where_is(&self, reference: &str, home: &RegionView) -> RegionView {
         match region_of(reference)
             .filter(|region| !region.is_empty() && !home.is_called(&Region::new(region)))
@@ -33,17 +35,17 @@ impl Installation {
         }
     }
 
-    /// The state of every region with something in it, the deployment's own first.
+    /// Returns the home region, followed by every other region that has resources.
     pub fn every_region(&self) -> impl Iterator<Item = &State> {
         std::iter::once(&*self.home).chain(self.regions.values().map(AsRef::as_ref))
     }
 
-    /// A task, in whichever region it is.
+    /// Looks up a task in all regions.
     pub fn task_anywhere(&self, id: TaskId) -> Option<&Arc<crate::ecs::task::Task>> {
         self.every_region().find_map(|state| state.task(id))
     }
 
-    /// The state that has this instance.
+    /// Returns the state of the region that contains this container instance.
     pub fn region_of_instance(&self, id: InstanceId) -> Option<&State> {
         self.every_region().find(|state| state.instances.contains_key(&id))
     }
@@ -52,22 +54,22 @@ impl Installation {
 // === impl State ===
 
 impl State {
-    /// Which region this is the state of; `None` for the deployment's own.
+    /// Returns the region that this state belongs to, or `None` for the home region.
     pub fn region(&self) -> Option<&Region> {
         self.region.as_ref()
     }
 
-    /// What this region's commands have to be in the log.
+    /// Addresses `command` to this region, which is required before the command is proposed to the log.
     pub fn addressed(&self, command: Command) -> Command {
         command.in_region(self.region.as_ref())
     }
 
-    /// Whether this is the name of the deployment's own region.
+    /// Returns whether `region` is the name of this state's region.
     pub(crate) fn is_called(&self, region: &Region) -> bool {
         self.scope.region == region.as_str()
     }
 
-    /// A region as it is before anything is in it.
+    /// Creates the initial, empty state of `region`.
     pub(crate) fn empty_region(&self, region: &Region) -> Self {
         Self {
             revision: self.revision,
@@ -77,9 +79,11 @@ impl State {
         }
     }
 
-    /// Whether nothing is in it that anybody could ask for, and no number of a family that must not be given again.
+    /// Returns whether the region can be dropped: it has no resources, and no task definition family whose revision
+    /// numbers must not be reused.
     pub(crate) fn is_vacant(&self) -> bool {
-        // Every member is named: a table that is added has to be thought of here, or what is in it would be lost.
+        // Destructure without `..`, so that a new table fails to compile until it is handled here. Otherwise its data
+        // could be dropped with the region.
         let Self {
             clusters,
             families,
@@ -108,14 +112,15 @@ impl State {
             events,
             schedules,
             sns,
-            // In a cluster or of a family, or about something that was.
+            // These belong to a cluster or a task definition family, which are checked above, or only describe past
+            // resources.
             task_definitions: _,
             services: _,
             tasks: _,
             protections: _,
             ended_at: _,
             history: _,
-            // Not resources.
+            // Metadata, not resources.
             revision: _,
             restored_at: _,
             scope: _,

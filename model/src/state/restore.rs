@@ -1,4 +1,4 @@
-//! The same state at the beginning of another log: what is left of a cluster goes on with it.
+//! Prepares a restored or recovered state for use as the start of a new Raft log.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::core::time::Timestamp;
 // === impl State ===
 
 impl State {
-    /// When the cluster was last restored from a backup or recovered from one controller.
+    /// Returns when the installation was last restored from a backup or recovered from one controller.
     pub fn restored_at(&self) -> Option<Timestamp> {
         self.restored_at
     }
@@ -18,8 +18,9 @@ impl State {
 // === impl Installation ===
 
 impl Installation {
-    /// Goes on at a revision that is later than any which somebody may have seen. Agents take no manifest that is older
-    /// than theirs, so all of them are as new as the state.
+    /// Advances a restored state to `revision`, which must be later than any revision that a client or agent may have
+    /// seen. Also sets every manifest generation to `revision`, because agents ignore manifests older than the one they
+    /// have.
     pub fn go_on_at(&mut self, revision: Revision, now: Timestamp) {
         self.change_regions(|region| {
             region.restored_at = Some(now);

@@ -1,16 +1,16 @@
-//! What `apply` passes from the installation to the commands of a region.
+//! The installation-wide values that `apply` passes to the commands of a region.
 
 use super::Installation;
 use crate::core::id::Region;
 use crate::core::time::Timestamp;
 
-/// From this feature level on, commands in every region see [`Shared`].
+/// The feature level from which commands in every region see [`Shared`].
 pub(crate) const SHARED_LEVEL: u32 = 18;
 
-/// What a command in a region may know of the installation.
+/// The installation-wide values that a command in a region may read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shared {
-    /// The feature level.
+    /// The installation's feature level.
     pub(crate) level: u32,
     /// When the newest command before this one was issued.
     pub(crate) newest: Timestamp,
@@ -19,9 +19,10 @@ pub(crate) struct Shared {
 // === impl Shared ===
 
 impl Shared {
-    /// What the commands of `region` see, `None` being the home region.
+    /// Returns the values that commands in `region` see. `None` means the home region.
     pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
-        // Earlier versions saw zeros in other regions. Their entries must have the same effect in every replay.
+        // Below `SHARED_LEVEL`, commands outside the home region saw zeros. Those log entries must have the same effect
+        // in every replay.
         if region.is_some() && installation.level < SHARED_LEVEL {
             return Self::default();
         }

@@ -1,7 +1,8 @@
-//! The state as bytes: a version, then MessagePack with named members, so that a reader of another version can tell
-//! what it knows from what it does not.
+//! The snapshot encoding of the state: a version byte, then MessagePack with field names, so that another version of
+//! Berth can distinguish known fields from unknown ones.
 //!
-//! One map holds the fields of the home region and those of the installation. Its entry `regions` has a map for each other region.
+//! One map holds the fields of the home region and of the installation. Its entry `regions` has a map for each other
+//! region.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,44 +13,46 @@ use serde::Serialize;
 use super::{Installation, State};
 use crate::core::messagepack::{self, Malformed};
 
-/// Version of the layout. Raised only when an older reader would misread, not when a member is added.
+/// The version of the snapshot layout. Raised only when an older reader would misread a snapshot, not when a field is
+/// added.
 const LAYOUT_VERSION: u8 = 2;
 
-/// A state of one region. Builds that know of no others read it too, and would leave those out without a word.
+/// The layout version of a snapshot with only the home region. Builds that predate regions accept this version, so it
+/// must not be used with more regions, which they would silently drop.
 const ONE_REGION: u8 = 1;
 
-/// The bytes are not a snapshot that this build can read.
+/// The error for bytes that are not a snapshot that this build can read.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// There is nothing in it.
     #[error("the snapshot is empty")]
     Empty,
-    /// Written by a newer build.
+    /// The snapshot was written by a newer build.
     #[error("the snapshot has layout version {found}, this build reads {LAYOUT_VERSION}")]
     Version {
-        /// The version it has.
         found: u8,
     },
-    /// Not what it says it is.
+    /// The snapshot's body is not a valid MessagePack encoding of the state.
     #[error("the snapshot cannot be read")]
     Malformed(#[source] Malformed),
 }
 
-/// Earlier versions used one type for regions and the installation, and cannot read a region without these fields.
+/// Empty fields written into each additional region of a snapshot. Earlier versions used one type for regions and the
+/// installation, and cannot read a region without them.
 #[derive(Default, Serialize)]
 struct RequiredByEarlierVersions {
     cluster_id: String,
     keys: BTreeMap<String, ()>,
 }
 
-/// MessagePack's markers of a map with a length of 16 and of 32 bits. A shorter map has its length in the marker.
+/// The MessagePack markers of maps with a 16-bit and a 32-bit length. A map of up to 15 entries has its length in the
+/// marker.
 const MAP_16: u8 = 0xde;
 const MAP_32: u8 = 0xdf;
 
 // === impl Installation ===
 
 impl Installation {
-    /// The whole state as bytes. The same state gives the same bytes.
+    /// Encodes the whole state as a snapshot. Equal states produce identical bytes.
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let version = if self.regions.is_empty() { ONE_REGION } else { LAYOUT_VERSION };
         let mut bytes = vec![version];
@@ -74,20 +77,22 @@ impl Installation {
         bytes
     }
 
-    /// The state that [`Self::encode_snapshot`] wrote.
+    /// Decodes a snapshot written by [`Self::encode_snapshot`], and rebuilds the indexes.
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
         if ![ONE_REGION, LAYOUT_VERSION].contains(version) {
             return Err(DecodeError::Version { found: *version });
         }
-        // Each pass skips the fields of the other. `serde(flatten)` would hold a second copy of everything in memory.
+        // Decode the body twice, once for the installation's fields and once for the home region's. `serde(flatten)`
+        // would hold a second copy of the state in memory.
         let mut state: Self = messagepack::from_slice(body).map_err(DecodeError::Malformed)?;
         state.home = Arc::new(messagepack::from_slice(body).map_err(DecodeError::Malformed)?);
         state.change_regions(State::rebuild_index);
         Ok(state)
     }
 
-    /// The size of its snapshot, to within a hundred bytes for each region. It reads the whole state, and copies none of it.
+    /// Returns the size of the state's snapshot, accurate to 100 bytes per region. Reads the whole state without
+    /// copying it.
     pub fn stored_bytes(&self) -> u64 {
         let mut counter = Counter(0);
         write(&mut counter, self);
@@ -101,7 +106,7 @@ fn write(output: &mut impl io::Write, value: &impl Serialize) {
     value.serialize(&mut serializer).expect("writing into memory cannot fail");
 }
 
-/// Writes a map, whose entries `entries` writes and counts.
+/// Writes a MessagePack map. The closure `entries` writes the entries and returns their number.
 fn write_map(bytes: &mut Vec<u8>, entries: impl FnOnce(&mut Vec<u8>) -> u32) {
     bytes.push(MAP_32);
     let length = bytes.len()..bytes.len() + size_of::<u32>();
@@ -110,7 +115,7 @@ fn write_map(bytes: &mut Vec<u8>, entries: impl FnOnce(&mut Vec<u8>) -> u32) {
     bytes[length].copy_from_slice(&count.to_be_bytes());
 }
 
-/// Writes the fields of a struct without the header of their map, and returns their number.
+/// Writes the fields of a struct as MessagePack map entries, without the map header. Returns the number of fields.
 fn write_fields(bytes: &mut Vec<u8>, value: &impl Serialize) -> u32 {
     let start = bytes.len();
     write(bytes, value);

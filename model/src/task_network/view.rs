@@ -1,8 +1,9 @@
-//! The network of all tasks, as far as agents need it: where instances are, and who is in which security group.
+//! The task network as agents need it: the addresses of container instances, and the members of each security group.
 //!
-//! It follows the state change by change. Its tables are persistent, so what differs between two of them is found
-//! without a look at the rest, and an agent hears of that alone: a fleet is as large as it likes, and whoever joins it
-//! costs each of the others one line. An agent that reconnects resumes from digests (`resume`).
+//! The view is updated incrementally with each state change. Its tables are persistent maps, so two versions can be
+//! compared without scanning their unchanged parts, and an agent receives only the difference. A new host therefore
+//! costs each other agent one peer entry, whatever the size of the fleet. An agent that reconnects resumes from digests
+//! (`resume`).
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +29,11 @@ mod vpcs;
 
 pub use merge::{merge, merge_digests};
 
-/// See the module.
+/// An incrementally maintained view of the task network of all regions, from which agents' network updates are
+/// computed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fleet {
-    /// Everything up to it is in here.
+    /// The state revision up to which all changes are included.
     revision: Revision,
     addressing: Addressing,
     places: OrdMap<InstanceId, Place>,
@@ -41,19 +43,19 @@ pub struct Fleet {
     vpcs: BTreeMap<Option<Region>, Vpcs>,
 }
 
-/// What an agent has to hear.
+/// A network update for an agent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum News {
-    /// Everything.
+    /// The agent's complete network configuration.
     Whole(pb::FleetNetwork),
-    /// What differs from what it was told.
+    /// The changes since the last update sent to the agent.
     Delta(pb::FleetNetworkDelta),
 }
 
 // === impl Fleet ===
 
 impl Fleet {
-    /// Nobody yet.
+    /// Creates an empty view, without container instances or security groups.
     pub fn new(addressing: Addressing) -> Self {
         Self {
             revision: 0,
@@ -65,7 +67,7 @@ impl Fleet {
         }
     }
 
-    /// As it is in this state, which is that of all regions.
+    /// Computes the view from scratch for all regions of `state`.
     pub fn of(state: &Installation, addressing: Addressing) -> Self {
         let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
         for region in state.every_region() {
@@ -78,7 +80,8 @@ impl Fleet {
         fleet
     }
 
-    /// Follows what a revision changed in a region, of which this is the state then or later. Whether it matters here.
+    /// Applies the `changes` that `revision` made to a region. `region` is the region's state at that revision or
+    /// later. Returns whether the task network was affected.
     pub fn follow(&mut self, region: &State, revision: Revision, changes: &[Change]) -> bool {
         let key = region.region().cloned();
         let mut is_touched = self.follow_groups(region) | self.follow_vpcs(region);
@@ -113,12 +116,12 @@ impl Fleet {
                 | Change::History => false,
             };
         }
-        // What was changed before the state that this began with may be told again.
+        // Changes older than the state that this view was built from may be replayed, so never lower the revision.
         self.revision = self.revision.max(revision);
         is_touched
     }
 
-    /// Begins anew with this state, which is that of all regions. Whether anything is other than before.
+    /// Recomputes the view from scratch for all regions of `state`. Returns whether it changed.
     pub fn renew(&mut self, state: &Installation) -> bool {
         let fleet = Self::of(state, self.addressing);
         let is_other = !fleet.is_same(self);
@@ -126,14 +129,15 @@ impl Fleet {
         is_other
     }
 
-    /// Whether it says the same, as of whatever revision.
+    /// Returns whether both views describe the same network, ignoring their revisions.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.addressing, &self.places, &self.regions) == (other.addressing, &other.places, &other.regions)
             && self.vpcs == other.vpcs
     }
 
     fn follow_instance(&mut self, region: &State, id: InstanceId) -> bool {
-        // One that is lost may be so to the controllers only: its tasks are reached as long as they can be.
+        // Include lost instances: a host may be cut off only from the controllers, and its tasks should stay reachable
+        // for as long as possible.
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
         let place = there.and_then(|instance| instance.network);
         if self.places.get(&id) == place.as_ref() {
@@ -148,7 +152,8 @@ impl Fleet {
         true
     }
 
-    /// Rules may have changed, and whom a name means. Takes constant time if they have not.
+    /// Updates a region's security groups, whose rules or names may have changed. Returns whether any did. Takes
+    /// constant time if none did.
     fn follow_groups(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if region.security_groups.is_empty() {
@@ -161,7 +166,8 @@ impl Fleet {
         true
     }
 
-    /// The same for subnets and load balancers.
+    /// Updates the view after changes to a region's subnets and load balancers. Returns whether anything changed. Takes
+    /// constant time if nothing did.
     fn follow_vpcs(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if !region.vpcs().has_resources() {
@@ -174,7 +180,8 @@ impl Fleet {
         true
     }
 
-    /// What the agent of an instance needs of it; none when its tasks have no addresses.
+    /// Returns the complete network configuration for the agent of `instance`, or `None` if the instance has no address
+    /// block for tasks.
     pub fn whole(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
         let own = self.places.get(&instance)?;
         let groups = self.groups(region).map(|groups| groups.whole(instance));
@@ -194,7 +201,8 @@ impl Fleet {
         Some(network)
     }
 
-    /// What the agent of an instance has to hear that was told what `told` says; none when that is still so.
+    /// Returns the update for the agent of `instance`, which last received the view `told`. Returns `None` if nothing
+    /// changed for that agent.
     pub fn news(&self, told: &Self, region: Option<&Region>, instance: InstanceId) -> Option<News> {
         let own = self.places.get(&instance)?;
         if (told.places.get(&instance), told.addressing) != (Some(own), self.addressing) {
@@ -219,12 +227,13 @@ impl Fleet {
     }
 
     fn peers_of(&self, instance: InstanceId, own: &Place) -> Vec<pb::NetworkPeer> {
-        // An agent that knows nothing of encryption has no way to anybody either.
+        // On an encrypted network, an agent that does not support encryption cannot reach other hosts, so it gets no
+        // peers.
         let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
         others.filter_map(|(_, place)| self.peer(place)).collect()
     }
 
-    /// An instance as others see it; none when they cannot reach it.
+    /// Returns the peer entry that other agents receive for an instance, or `None` if they cannot reach it.
     fn peer(&self, place: &Place) -> Option<pb::NetworkPeer> {
         let key = place.public_key.filter(|_| self.addressing.encrypted);
         self.addressing.connects(place).then(|| pb::NetworkPeer {
@@ -249,7 +258,7 @@ impl Fleet {
     }
 }
 
-/// Addresses as they are written.
+/// Formats addresses as strings, sorted and without duplicates.
 fn written(addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<String> {
     let all: BTreeSet<Ipv4Addr> = addresses.into_iter().collect();
     all.iter().map(ToString::to_string).collect()

@@ -1,4 +1,5 @@
-//! Changes that build on each other: each is decided by a state that has those before, and all are carried out in one entry of the log.
+//! Compound requests. Each step is validated on a draft state that includes the earlier steps, and all steps are
+//! committed as one log entry.
 
 use super::{Accepted, Admission, Decided};
 use crate::command::{Command, Rejection};
@@ -7,7 +8,7 @@ use crate::core::time::Timestamp;
 use crate::state::State;
 use crate::state::shared::Shared;
 
-/// What was decided so far, and the state that would come of it.
+/// The commands of a compound request so far, and the state that results from applying them.
 pub(crate) struct Draft {
     view: State,
     commands: Vec<Command>,
@@ -18,18 +19,18 @@ pub(crate) struct Draft {
 // === impl Draft ===
 
 impl Draft {
-    /// Nothing yet.
+    /// Creates a draft of `view` without any commands.
     pub(crate) fn new(view: &State, admission: &Admission) -> Self {
         let shared = Shared::of(&admission.installation, view.region());
         Self { view: view.clone(), commands: Vec::new(), now: admission.now, shared }
     }
 
-    /// The state with everything in it that was decided.
+    /// Returns the state with all of the draft's commands applied.
     pub(crate) fn view(&self) -> &State {
         &self.view
     }
 
-    /// Decides on a request, as if it came after the others.
+    /// Validates `request` against the draft state, and adds the resulting command, if any, to the draft.
     pub(crate) fn decide<Q, T>(
         &mut self,
         request: &Q,
@@ -41,7 +42,7 @@ impl Draft {
         Ok(subject)
     }
 
-    /// The same, for a request that always changes something.
+    /// Like [`Self::decide`], for a request that always produces a command.
     pub(crate) fn accept<Q, T>(
         &mut self,
         request: &Q,
@@ -53,7 +54,7 @@ impl Draft {
         })
     }
 
-    /// Adds a command.
+    /// Applies a command to the draft state and appends it to the draft's commands.
     pub(crate) fn add(&mut self, command: Command) -> Result<(), ApiError> {
         if let Command::Together(commands) = command {
             return commands.into_iter().try_for_each(|command| self.add(command));
@@ -68,7 +69,7 @@ impl Draft {
         }
     }
 
-    /// All of it in one command, which ends with this one.
+    /// Combines the draft's commands, followed by `last`, into one command.
     pub(crate) fn finish_with(mut self, last: Command) -> Command {
         if self.commands.is_empty() {
             return last;
@@ -81,7 +82,7 @@ impl Draft {
         Command::Together(self.commands)
     }
 
-    /// All of it in one command; nothing where there is nothing to change.
+    /// Combines the draft's commands into one command. Returns `None` if there are none.
     pub(crate) fn finish(mut self) -> Option<Command> {
         match self.commands.len() {
             0 | 1 => self.commands.pop(),

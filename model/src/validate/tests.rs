@@ -1,4 +1,5 @@
-//! Requests as ECS takes and refuses them. Requests are written as AWS JSON, because that is what people send.
+//! Tests that validation accepts and rejects the same requests as ECS. Requests are written as AWS JSON, because that
+//! is what users send.
 
 mod fixtures;
 pub(crate) mod json;

@@ -1,4 +1,4 @@
-//! Binding persistent volumes to instances, and the steps of their operations.
+//! Applies the commands of persistent volumes: binds volumes to instances, and records the steps of their operations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Records the volumes of a task that is being placed, and binds those that have no host.
+/// Records the volumes of a task that is being placed, and binds unbound volumes to the task's instance.
 pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
     let Some(definition) = context.state.task_definition(&task.definition) else { return };
     let service = task.service().and_then(|key| context.state.service(&key)).cloned();
@@ -61,7 +61,7 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
     }
 }
 
-/// Once a container of the task has started, its volumes hold data.
+/// Marks a task's volumes as holding data once any of its containers has started.
 pub(crate) fn note_use(context: &mut Context<'_>, task: &Task) {
     let has_started = task.observed.started_at.is_some()
         || task.observed.containers.iter().any(|it| it.exit_code.is_some());
@@ -108,7 +108,8 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
         (_, Some(operation)) => {
             refuse(format!("A {} of volume {name} is in progress.", operation.kind.as_str()))
         }
-        // The volume changed since the request was validated, which is then validated again.
+        // The volume's host changed after the request was validated. This rejection makes the handler validate it
+        // again.
         (Action::Begin { from, .. }, None) if *from != volume.host => Err(gone("volume", name)),
         (Action::Begin { kind: Kind::Delete, .. }, None) if !view::is_quiet(context.state, volume) => {
             Err(gone("volume", name))
@@ -165,7 +166,7 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
         }
     }
     if operation.phase >= Phase::Succeeded {
-        // This outdates every copy that the operation made and no task has used.
+        // A new epoch invalidates every copy that the operation made and that no task has used.
         volume.epoch = context.revision;
     }
     put(context, Volume { operation: Some(operation), ..volume });
@@ -189,7 +190,7 @@ fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &S
 
 fn stop_users(context: &mut Context<'_>, volume: &Volume, reason: String) {
     let tasks = view::users(context.state, volume).map(|(task, _)| task.id).collect();
-    // Only the stop of a service's planner can be rejected.
+    // Ignore the result: only a stop issued by a service's planner can be rejected.
     let _ = task::stop(context, &StopTasks { service: None, tasks, code: StopCode::UserInitiated, reason });
 }
 
@@ -217,7 +218,7 @@ fn remove(context: &mut Context<'_>, volume: &Volume) {
     context.state.volumes.remove(&(volume.cluster.clone(), volume.name.clone()));
 }
 
-/// Writes an event, and wakes what may be waiting for the volume.
+/// Records a history event for the volume, and wakes the planners that may be waiting for it.
 fn announce(context: &mut Context<'_>, volume: &Volume, what: &str) {
     context.note(
         &volume.cluster,

@@ -1,33 +1,34 @@
-//! Why a persistent volume prevents the placement of a task.
+//! The reasons why a persistent volume can prevent the placement of a task.
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{InstanceId, TaskId};
 use crate::volume::Kind;
 
-/// Why a volume keeps a task off an instance.
+/// The reason why a persistent volume prevents placing a task on an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// The volume is on this other instance.
+    /// The volume is bound to a different container instance, which has this id.
     Elsewhere(InstanceId),
-    /// Its host is draining.
+    /// The volume's host is draining.
     HostDraining,
-    /// Its host is not connected.
+    /// The volume's host is not connected.
     HostLost,
-    /// An operation is in progress.
+    /// An operation on the volume is in progress.
     Busy(Kind),
-    /// This writer has not exited yet.
+    /// This task writes to the volume and has not exited yet.
     Writer(TaskId),
-    /// The volume has this source, and the task definition another.
+    /// The volume's data is in this Docker volume or host path, but the task definition mounts a different one.
     OtherSource(String),
-    /// The service has been using a different copy on this instance.
+    /// The service has been using a different copy of the volume, on this instance.
     OtherCopy(InstanceId),
 }
 
 // === impl Obstacle ===
 
 impl Obstacle {
-    /// A few words, the same for all instances.
+    /// Returns a short description of the obstacle for the volume `name`. It omits instance ids, so that it is
+    /// identical for all instances.
     pub fn summary(&self, name: &str) -> String {
         match self {
             Self::Elsewhere(_) => format!("volume {name} is on another instance"),
@@ -37,7 +38,7 @@ impl Obstacle {
         }
     }
 
-    /// The reason, and what the user can do.
+    /// Returns the full explanation of the obstacle, with what the user can do about it.
     pub fn detail(&self, name: &str) -> String {
         match self {
             Self::Elsewhere(host) => format!("volume {name} is on container instance {host}"),

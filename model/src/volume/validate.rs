@@ -1,4 +1,4 @@
-//! Requests about persistent volumes.
+//! Validates requests on persistent volumes.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ pub(crate) mod definition;
 pub(crate) mod launch;
 mod target;
 
-/// The volume that a request names.
+/// Looks up the volume that a request names.
 pub fn find<'a>(cluster: &str, name: &str, view: &'a State) -> Result<&'a Volume, ApiError> {
     let cluster = cluster_name(cluster, view)?;
     view.volume(cluster, name)
         .ok_or_else(|| ApiError::client(format!("Cluster {cluster} has no volume {name}.")))
 }
 
-/// DescribeVolumes.
+/// Returns the volumes for `DescribeVolumes`.
 pub fn describe<'a>(
     request: &pb::DescribeVolumesRequest,
     view: &'a State,
@@ -37,7 +37,7 @@ pub fn describe<'a>(
     names.into_iter().map(|name| find(&request.cluster, name, view)).collect()
 }
 
-/// MoveVolume.
+/// Validates `MoveVolume`.
 pub fn start_move(
     request: &pb::MoveVolumeRequest,
     view: &State,
@@ -55,7 +55,7 @@ pub fn start_move(
     accept(plan_move(volume, wanted, &mut Targets::new(view, &[host]), view, &mut admission.ids)?)
 }
 
-/// The moves that take all volumes off these instances.
+/// Returns the commands that move all volumes off `hosts`.
 pub(crate) fn evacuate(hosts: &[InstanceId], view: &State, ids: &mut Ids) -> Result<Vec<Command>, ApiError> {
     let mut targets = Targets::new(view, hosts);
     let mut moves: Vec<volume::Command> = Vec::new();
@@ -69,7 +69,7 @@ pub(crate) fn evacuate(hosts: &[InstanceId], view: &State, ids: &mut Ids) -> Res
     Ok(moves.into_iter().map(|one| Command::Volume(Box::new(one))).collect())
 }
 
-/// BackupVolume, unless it is live.
+/// Validates `BackupVolume` for a backup that stops the volume's tasks. Not used for live backups.
 pub fn backup(
     request: &pb::BackupVolumeRequest,
     view: &State,
@@ -80,7 +80,7 @@ pub fn backup(
     accept(begin(volume, Kind::Backup, connected_host(volume, view)?, &mut admission.ids))
 }
 
-/// The first message of RestoreVolume.
+/// Validates the first message of a `RestoreVolume` stream.
 pub fn restore(
     request: &pb::RestoreVolumeRequest,
     view: &State,
@@ -105,7 +105,7 @@ pub fn restore(
     accept(begin(volume, Kind::Restore, to, &mut admission.ids))
 }
 
-/// ReleaseVolume.
+/// Validates `ReleaseVolume`.
 pub fn release(
     request: &pb::ReleaseVolumeRequest,
     view: &State,
@@ -123,7 +123,7 @@ pub fn release(
     accept(command(volume, Action::Release(to)))
 }
 
-/// DeleteVolume.
+/// Validates `DeleteVolume`.
 pub fn delete(
     request: &pb::DeleteVolumeRequest,
     view: &State,
@@ -145,7 +145,7 @@ pub fn delete(
     accept(begin(volume, Kind::Delete, connected_host(volume, view)?, &mut admission.ids))
 }
 
-/// CancelVolumeOperation.
+/// Validates `CancelVolumeOperation`.
 pub fn cancel(
     request: &pb::CancelVolumeOperationRequest,
     view: &State,
@@ -168,10 +168,11 @@ pub fn cancel(
     })
 }
 
-/// The commands for the copies in an agent's hello that are newer than the state.
+/// Returns `Adopt` commands for the volume copies in an agent's `Hello` message that are newer than the state's
+/// records.
 pub fn adoptions(host: InstanceId, copies: &[agent::PersistentVolume], view: &State) -> Vec<Command> {
     let adopt = |copy: &agent::PersistentVolume| {
-        // A host speaks only for its own cluster, and no epoch is later than the log.
+        // Ignore copies of another cluster's volumes, and copies whose epoch is later than the current revision.
         let cluster = &view.instance(host).filter(|it| it.cluster.as_str() == copy.cluster)?.cluster;
         let is_newer = view.volume(cluster, &copy.name).is_none_or(|volume| volume.is_older_than(copy.epoch));
         let action = Action::Adopt { host, source: Source::from_message(copy)?, epoch: copy.epoch };
@@ -181,7 +182,7 @@ pub fn adoptions(host: InstanceId, copies: &[agent::PersistentVolume], view: &St
     copies.iter().filter_map(adopt).collect()
 }
 
-/// The host of a volume, if its agent can be reached.
+/// Returns the host of a volume, or an error if the volume has no host or the host's agent is not connected.
 pub fn connected_host(volume: &Volume, view: &State) -> Result<InstanceId, ApiError> {
     let name = &volume.name;
     let host = volume
@@ -229,7 +230,8 @@ fn check_movable(volume: &Volume) -> Result<(), ApiError> {
     )))
 }
 
-/// An operation stops only the volume's own tasks. Any other task with the same source would go on writing.
+/// Rejects an operation if an unrelated task mounts the volume's source. An operation stops only the volume's own
+/// tasks, so that task would keep writing.
 fn check_no_other_users(volume: &Volume, view: &State) -> Result<(), ApiError> {
     let own: BTreeSet<_> = view::users(view, volume).map(|(task, _)| task.id).collect();
     let tasks = volume.host.into_iter().flat_map(|host| view.tasks_on(host));

@@ -1,4 +1,4 @@
-//! Which tasks and services use a volume, and which volumes they use.
+//! Read-only queries on which tasks and services use which persistent volumes.
 
 use std::collections::BTreeSet;
 
@@ -14,24 +14,24 @@ pub mod placement;
 // === impl State ===
 
 impl State {
-    /// A persistent volume.
+    /// Returns the persistent volume `name` of a cluster.
     pub fn volume(&self, cluster: &ClusterName, name: &str) -> Option<&Volume> {
         self.volumes.get(&(cluster.clone(), name.to_owned())).map(AsRef::as_ref)
     }
 
-    /// Every persistent volume, by cluster and name.
+    /// Returns all persistent volumes, ordered by cluster and name.
     pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
         self.volumes.values().map(AsRef::as_ref)
     }
 
-    /// The persistent volumes of a cluster, by name.
+    /// Returns the persistent volumes of a cluster, ordered by name.
     pub fn volumes_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Volume> {
         let from = self.volumes.range((cluster.clone(), String::new())..);
         from.map(|(_, volume)| volume.as_ref()).take_while(move |volume| volume.cluster == *cluster)
     }
 }
 
-/// The tasks that mount a volume on its host and have not been observed to stop.
+/// Returns the tasks that mount a volume on its host and have not been observed to stop.
 pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&'a Task, &'a Claim)> {
     let tasks = volume.host.into_iter().flat_map(|host| view.tasks_on(host));
     tasks.filter(|task| !task.is_stopped() && task.cluster == volume.cluster).filter_map(|task| {
@@ -40,17 +40,18 @@ pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&
     })
 }
 
-/// Whether the volume's operation may begin to copy. Only a restore to another instance does not wait for a lost host.
+/// Returns whether the volume's tasks have stopped, so that its operation may start copying. Only a restore to another
+/// instance ignores tasks on a lost host.
 pub fn is_quiet(view: &State, volume: &Volume) -> bool {
     let abandons_host =
         volume.active_operation().is_some_and(|it| it.kind == Kind::Restore && it.from != Some(it.to));
     users(view, volume).all(|(task, _)| abandons_host && !view.is_reachable(task))
 }
 
-/// The volumes that a task with these facts uses.
+/// Returns the persistent volumes used by a task whose definition has these `facts`.
 ///
-/// A service keeps a volume for as long as it mounts its source, with the label or without. Otherwise a rollback to a
-/// revision from before the label would start on an empty copy.
+/// A service keeps using a volume for as long as it mounts the volume's source, with or without the `berth.volume`
+/// label. Otherwise a rollback to a revision from before the label would start on an empty copy.
 pub fn claims(view: &State, service: Option<&Service>, facts: &Facts) -> Vec<Claim> {
     let mut claims = facts.volumes.clone();
     let Some(service) = service.filter(|service| !view.volumes.is_empty() && !service.is_daemon()) else {
@@ -67,13 +68,13 @@ pub fn claims(view: &State, service: Option<&Service>, facts: &Facts) -> Vec<Cla
     claims
 }
 
-/// The volumes that a service's current task definition uses.
+/// Returns the persistent volumes that a service's current task definition uses.
 pub fn claims_of(view: &State, service: &Service) -> Vec<Claim> {
     let definition = view.task_definition(&service.task_definition);
     definition.map(|definition| claims(view, Some(service), &definition.facts)).unwrap_or_default()
 }
 
-/// The active services of a cluster that use persistent volumes, with their claims.
+/// Returns the active services of a cluster that use persistent volumes, with their claims.
 pub fn services<'a>(
     view: &'a State,
     cluster: &'a ClusterName,
@@ -84,9 +85,9 @@ pub fn services<'a>(
         .filter(|(_, claims)| !claims.is_empty())
 }
 
-/// These volumes, and all that must share their host because some task mounts both.
+/// Returns the volumes in `names`, plus all volumes that must be on the same host because a task mounts them together.
 ///
-/// The latest revision of each family counts too: its service may be about to be created.
+/// The latest revision of each task definition family counts too, because its service may be about to be created.
 pub fn colocated(view: &State, cluster: &ClusterName, mut names: BTreeSet<String>) -> BTreeSet<String> {
     let latest = view.families.keys().filter_map(|family| view.family(family).next_back());
     let latest =
@@ -99,15 +100,16 @@ pub fn colocated(view: &State, cluster: &ClusterName, mut names: BTreeSet<String
     names
 }
 
-/// Whether a task mounts a source, as a persistent volume or not.
+/// Returns whether a task mounts `source`, whether or not as a persistent volume.
 pub fn mounts(view: &State, task: &Task, source: &Source) -> bool {
     let definition = view.task_definition(&task.definition);
     definition.is_some_and(|definition| Claim::of(&definition.definition, "", source).is_some())
 }
 
-/// Where these tasks last used the source of a claim, before it had this name.
+/// Returns the host on which `tasks` last mounted the claim's source, before the source became this persistent volume.
 ///
-/// Compose projects may share a source name, so the family whose name is most like the volume's comes first.
+/// Compose projects may share a source name, so the task definition family with the longest common prefix with the
+/// volume's name is preferred.
 pub fn earlier_host<'a>(
     view: &State,
     tasks: impl Iterator<Item = &'a Task>,

@@ -1,4 +1,5 @@
-//! A fake agent on a fake host: runs what its manifest says, reports when it is heard, keeps running when it is not.
+//! A simulated agent and host. It runs the tasks in its manifest, reports them while connected, and keeps them running
+//! while disconnected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use berth_model::state::State;
 
 use crate::fixture::Dice;
 
-/// What becomes of tasks of a definition.
+/// The simulated behaviour of the tasks of a task definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Fine,
@@ -23,30 +24,30 @@ pub(crate) enum Fate {
     FailsToStart,
     Crashes,
     NeverHealthy,
-    /// Runs for a moment and ends with this exit code.
+    /// Runs briefly and exits with this code.
     Ends(i32),
 }
 
-/// A host, its agent and the containers on it.
+/// A simulated host, with its agent and its tasks.
 pub(crate) struct Agent {
     pub(crate) offer: ContainerInstance,
-    /// Nobody hears it until then.
+    /// The host is partitioned from the controllers until this time.
     pub(crate) cut_until: Timestamp,
-    /// It is off until then.
+    /// The host is powered off until this time.
     pub(crate) off_until: Timestamp,
     pub(crate) tasks: BTreeMap<TaskId, Local>,
-    /// Ports that its engine gave out.
+    /// The next dynamic host port that the simulated container runtime assigns.
     next_port: u16,
 }
 
-/// A task as its agent knows it.
+/// The agent's local state of a task.
 pub(crate) struct Local {
     pub(crate) observed: Observed,
     fate: Fate,
     is_checked: bool,
-    /// When it moves on by itself.
+    /// When the task next changes status spontaneously, if it will.
     next_at: Option<Timestamp>,
-    /// Not reported yet.
+    /// Whether the task has a change that has not been reported yet.
     is_news: bool,
 }
 
@@ -70,7 +71,7 @@ impl Agent {
         self.is_on(now) && self.cut_until <= now
     }
 
-    /// The host goes off; its containers are gone when it is back.
+    /// Powers the host off until `until`, which stops all its containers.
     pub(crate) fn power_off(&mut self, now: Timestamp, until: Timestamp) {
         self.off_until = until;
         for local in self.tasks.values_mut().filter(|local| local.observed.last_status < TaskStatus::Stopped)
@@ -79,7 +80,7 @@ impl Agent {
         }
     }
 
-    /// Compares with the manifest and begins what is missing.
+    /// Reconciles the agent's tasks with its manifest: starts missing tasks and stops unwanted ones.
     pub(crate) fn accept_manifest(
         &mut self,
         state: &State,
@@ -118,7 +119,7 @@ impl Agent {
         }
     }
 
-    /// What happens on the host by itself.
+    /// Advances each task whose next status change is due. Does nothing while the host is off.
     pub(crate) fn live(&mut self, now: Timestamp, dice: &mut Dice) {
         if !self.is_on(now) {
             return;
@@ -132,7 +133,7 @@ impl Agent {
         }
     }
 
-    /// News since the last time.
+    /// Returns reports for the tasks that changed since the last call.
     pub(crate) fn reports(&mut self) -> Vec<TaskReport> {
         let news = self.tasks.iter_mut().filter(|(_, local)| local.is_news);
         let reports = news.map(|(task, local)| {

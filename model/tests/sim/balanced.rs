@@ -1,4 +1,4 @@
-//! Load balancers in a recording, with every member that is stored of them.
+//! Load balancer and certificate commands for the recorded logs, covering every stored field.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -111,7 +111,7 @@ fn listener(group: &str, certificate: &str) -> Listener {
     }
 }
 
-/// Each command of them once, in an order in which all apply.
+/// Returns every kind of load balancer and certificate command, in an order in which all of them apply.
 pub(crate) fn commands() -> Vec<Command> {
     let state = State::default();
     let (group, certificate) = (group(), certificate());

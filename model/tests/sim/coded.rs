@@ -1,4 +1,4 @@
-//! Deployments by CodeDeploy in a recording, with every member that is stored of them.
+//! CodeDeploy commands for the recorded logs, covering every stored field.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use berth_proto::codedeploy::v1 as pb;
 
 use crate::fixture::{START, service_key};
 
-/// Each command of them once, in an order in which all apply.
+/// Returns every kind of CodeDeploy command, in an order in which all of them apply.
 pub(crate) fn commands() -> Vec<Command> {
     let tags = BTreeMap::from([("team".to_owned(), "a".to_owned())]);
     let spec = pb::DeploymentGroupInfo { deployment_group_name: Some("web".into()), ..Default::default() };

@@ -1,4 +1,4 @@
-//! What can go wrong, what people do meanwhile, and the end of it.
+//! The faults and user actions that the simulation injects, and the repair that ends the fault phase.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,13 +32,13 @@ use crate::world::World;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const NAMES: [&str; 4] = ["web", "api", "queue", "proxy"];
-/// This one asks for a port of the host, so there is one of it on an instance.
+/// The service that uses a static host port, so that at most one of its tasks fits on an instance.
 const WITH_PORT: &str = "proxy";
-/// One on every host; nobody scales it.
+/// The DAEMON service, which runs one task on every host and is never scaled.
 const DAEMON: &str = "logs";
 
 impl World {
-    /// Hosts and services as they are before anything happens.
+    /// Creates the initial hosts and services of the simulation.
     pub(crate) fn begin(&mut self) {
         if self.has_providers {
             self.create_providers();
@@ -101,7 +101,7 @@ impl World {
         self.define_larger(family, fate, 1)
     }
 
-    /// A definition that is so many times as large as others.
+    /// Registers a task definition with `scale` times the usual CPU and memory.
     pub(crate) fn define_larger(&mut self, family: &str, fate: Fate, scale: u32) -> TaskDefinition {
         let revision = self.state.last_revision(&family.into()) + 1;
         let (cpu, memory) = (scale * (100 + self.dice.small(150)), scale * (100 + self.dice.small(150)));
@@ -127,7 +127,8 @@ impl World {
         NewRecord { id: self.dice.ids().service_deployment(), images: Default::default() }
     }
 
-    /// A circuit breaker or none, hooks or none. A host has a static port once, not for two revisions.
+    /// Returns random deployment settings, with or without a circuit breaker and hooks. The service with a static port
+    /// never shifts traffic, because two revisions cannot share a host port.
     fn any_settings(&mut self, name: &str) -> DeploymentSettings {
         let thresholds =
             [Threshold::BoundedPercent(50), Threshold::Count(2), Threshold::UnboundedPercent(100)];
@@ -158,7 +159,7 @@ impl World {
         }
     }
 
-    /// Somebody stops a deployment or wants an earlier one back.
+    /// Stops the current deployment of a random service, or rolls the service back to an earlier revision.
     fn interfere(&mut self) {
         let Some(key) = self.any_service() else { return };
         let Some(service) = self.state.service(&key).cloned() else { return };
@@ -215,7 +216,7 @@ impl World {
         (!keys.is_empty()).then(|| self.dice.pick(&keys).clone())
     }
 
-    /// Perhaps something happens.
+    /// Randomly injects a fault or a user action, or does nothing.
     pub(crate) fn misfortune(&mut self) {
         match self.dice.below(100) {
             0..=2 => self.cut_host(),
@@ -263,7 +264,7 @@ impl World {
         }
     }
 
-    /// The host is gone for good, its instance is deregistered, another takes its place.
+    /// Permanently removes a random host, deregisters its container instance, and adds a new host.
     fn replace_host(&mut self) {
         let Some(id) = self.any_host() else { return };
         self.agents.remove(&id);
@@ -355,7 +356,7 @@ impl World {
         self.must(Command::StopTasks(StopTasks { service: None, tasks, code, reason }));
     }
 
-    /// Somebody runs a few tasks without a service.
+    /// Starts up to three standalone tasks.
     fn run_tasks(&mut self) {
         let definition = self.define("batch", Fate::Fine);
         let (rules, cluster, group) = (self.any_rules(), CLUSTER.into(), "family:batch");
@@ -380,7 +381,7 @@ impl World {
         self.must(Command::StartTasks(StartTasks { service: None, tasks }));
     }
 
-    /// Everything is repaired, and what is wanted is possible.
+    /// Repairs all faults, and gives every service a desired state that it can reach.
     pub(crate) fn end_faults(&mut self) {
         self.deaf_until = self.now;
         for agent in self.agents.values_mut() {
@@ -406,14 +407,16 @@ impl World {
                 continue;
             }
             let desired = 1 + self.dice.small(3);
-            // With other percentages of one task there would be bounds that allow nothing to move.
+            // For a service with one task, other percentages could yield bounds that let a deployment neither start nor
+            // stop a task.
             let (minimum_healthy_percent, maximum_percent) =
                 *self.dice.pick(&[(0, 100), (50, 200), (100, 200)]);
             let bounds = DeploymentBounds { minimum_healthy_percent, maximum_percent };
             self.update(key.clone(), |update| {
                 update.desired_count = Some(desired);
                 update.bounds = Some(bounds);
-                // Given up or gone back, a service would not be where it is expected.
+                // Reset the deployment settings: a failed or rolled-back deployment would not reach the expected final
+                // state.
                 update.settings = Some(DeploymentSettings::default());
             });
             self.deploy(key, Fate::Fine);

@@ -1,6 +1,6 @@
-//! Small valid things to test with, and a machine that applies commands to a state.
+//! Minimal valid test fixtures, and a state machine that applies commands to a state.
 //!
-//! Used by the unit tests, the simulation and the bench, so it only knows what the crate shows to everybody.
+//! The unit tests, the simulation and the benchmark all include this file, so it uses only the crate's public API.
 #![allow(dead_code, reason = "each of its users takes what it needs")]
 
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use berth_model::ecs::task::{DesiredStatus, Health, Observed, Owner, Scheduling,
 use berth_model::ecs::task_definition::{ContainerFacts, Facts, TaskDefinition, TaskDefinitionStatus};
 use berth_model::state::Installation;
 
-/// The cluster that everything is in.
+/// The name of the cluster that all fixtures belong to.
 pub(crate) const CLUSTER: &str = "default";
 
-/// When tests begin.
+/// The time at which the tests' clocks start.
 pub(crate) const START: Timestamp = Timestamp::from_unix_ms(1_700_000_000_000);
 
 pub(crate) fn cluster() -> Cluster {
@@ -114,7 +114,7 @@ pub(crate) fn deployment(number: u64, definition: &TaskDefinitionKey) -> Deploym
     }
 }
 
-/// A task that no service wants, in the group `group`.
+/// Returns a standalone task in the task group `group`, placed on instance number `on`.
 pub(crate) fn task(number: u128, on: u128, definition: &TaskDefinition, group: &str) -> Task {
     let needs = definition.facts.requirements();
     Task {
@@ -144,7 +144,7 @@ pub(crate) fn task(number: u128, on: u128, definition: &TaskDefinition, group: &
     }
 }
 
-/// The same for a deployment of a service.
+/// Returns a task of a service's `deployment`, placed on instance number `on`.
 pub(crate) fn service_task(
     number: u128,
     on: u128,
@@ -167,20 +167,20 @@ pub(crate) fn seen(version: u64, last_status: TaskStatus, at: Timestamp) -> Obse
     }
 }
 
-/// A state, its revision and its clock.
+/// A state machine for tests: a state with its revision and clock.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) state: Installation,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
-    /// What was applied, if it is to be kept.
+    /// The applied commands. Recorded only while this is `Some`.
     pub(crate) log: Option<Vec<(Revision, Envelope)>>,
 }
 
 // === impl Machine ===
 
 impl Machine {
-    /// A state with the cluster in it.
+    /// Creates a state that contains only the default cluster.
     pub(crate) fn new() -> Self {
         let mut machine = Self { state: Installation::default(), revision: 0, now: START, log: None };
         machine.must(Command::CreateCluster(cluster()));
@@ -197,7 +197,7 @@ impl Machine {
         applied.reply
     }
 
-    /// Applies what cannot be refused.
+    /// Applies a command, and panics if it is rejected.
     pub(crate) fn must(&mut self, command: Command) -> Outcome {
         let text = format!("{command:?}");
         match self.apply(command) {
@@ -218,7 +218,7 @@ impl Machine {
         self.must(Command::CreateService(Box::new(service.clone())));
     }
 
-    /// Starts tasks of one owner; those of services at the service's current generation.
+    /// Starts tasks that all have the same owner. Service tasks are started at the service's current generation.
     pub(crate) fn start(&mut self, tasks: Vec<Task>) {
         let service = tasks.first().and_then(Task::service);
         let service = service.map(|key| {
@@ -229,7 +229,8 @@ impl Machine {
         assert_eq!(outcome, Outcome::Started { refused: Vec::new() });
     }
 
-    /// Reports a task at its next version, by whichever instance it is on.
+    /// Applies `change` to a task's observed state, and reports the result from the task's instance with the next
+    /// report version.
     pub(crate) fn observe(&mut self, task: TaskId, change: impl FnOnce(&mut Observed)) {
         let known = self.state.task(task).expect("it was started");
         let mut observed = known.observed.clone();
@@ -240,7 +241,7 @@ impl Machine {
         self.must(Command::ReportTasks { instance, reports });
     }
 
-    /// Reports a task RUNNING from now on.
+    /// Reports a task as RUNNING, started at the current time.
     pub(crate) fn run(&mut self, task: TaskId) {
         let now = self.now;
         self.observe(task, |observed| {
@@ -249,7 +250,7 @@ impl Machine {
         });
     }
 
-    /// Reports a task STOPPED.
+    /// Reports a task as STOPPED.
     pub(crate) fn end(&mut self, task: TaskId) {
         let now = self.now;
         self.observe(task, |observed| {
@@ -259,7 +260,7 @@ impl Machine {
     }
 }
 
-/// Chance that follows from a seed.
+/// A deterministic random number generator, created from a seed.
 #[derive(Clone)]
 pub(crate) struct Dice(Ids);
 
@@ -274,7 +275,7 @@ impl Dice {
         &mut self.0
     }
 
-    /// A number from 0 up to `bound`, exclusive.
+    /// Returns a random number in `0..bound`.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0.short() % bound.max(1)
     }

@@ -1,9 +1,12 @@
-//! The model under simulation: the state, all planners, fake agents and a virtual clock, in one thread from one seed.
+//! A deterministic simulation of the model: the state, all planners, fake agents and a virtual clock, in one thread and
+//! from one seed.
 //!
-//! First everything goes wrong: hosts die, networks part, deployments fail, people scale and delete. Then the faults
-//! stop, and within a bounded time every service has to be where it should be. On the way no plan may leave its bounds.
+//! In the fault phase, hosts die, networks partition, deployments fail, and users scale and delete services. Then the
+//! faults stop, and every service must converge within a bounded time. Throughout, no plan may violate its deployment
+//! bounds.
 //!
-//! `BERTH_SEEDS=500` runs more seeds than the default, `BERTH_SEEDS=17..18` one of them; a failing seed says how.
+//! `BERTH_SEEDS=500` runs more seeds than the default, and `BERTH_SEEDS=17..18` runs one seed. A failure prints the
+//! command that reproduces it.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -47,7 +50,7 @@ fn run(seed: u64) {
 
 #[test]
 fn everything_converges_once_the_faults_stop() {
-    // Each run is of one thread; runs have nothing to do with each other.
+    // Each run is single-threaded and independent of the others, so seeds can run in parallel.
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let failed = AtomicU64::new(u64::MAX);
     std::thread::scope(|scope| {

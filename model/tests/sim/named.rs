@@ -1,4 +1,4 @@
-//! Names of services in a recording, with every member that is stored of them.
+//! Cloud Map commands for the recorded logs, covering every stored field.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -45,7 +45,7 @@ fn name(id: &str) -> Name {
     }
 }
 
-/// Each command of them once, in an order in which all apply.
+/// Returns every kind of Cloud Map command, in an order in which all of them apply.
 pub(crate) fn commands() -> Vec<Command> {
     let change = |change: Change| {
         let operation = Operation {

@@ -1,4 +1,4 @@
-//! What must hold of every plan and every state, and what must be so in the end.
+//! The simulation's assertions: the invariants of every plan and every state, and the expected final state.
 
 use berth_model::command::Command;
 use berth_model::core::id::ServiceKey;
@@ -13,8 +13,8 @@ use berth_model::state::{State, invariant};
 use crate::fixture;
 use crate::world::World;
 
-/// The state is consistent, and no host is promised to more than fits on it. Looks every two seconds: what is wrong
-/// then stays wrong. A state that was looked at is not looked at again.
+/// Asserts that the state is consistent and that no host is overcommitted. Checks only every two simulated seconds,
+/// because a violation persists, and skips a revision that was already checked.
 pub(crate) fn check_state(world: &mut World) {
     if world.now.unix_ms() % 2000 != 0 || world.checked == Some(world.revision) {
         return;
@@ -35,7 +35,8 @@ pub(crate) fn check_state(world: &mut World) {
     }
 }
 
-/// A plan leaves the healthy tasks above the floor, the others below the ceiling, and lost ones alone.
+/// Asserts that a service's plan keeps healthy tasks at or above the deployment minimum, keeps the task count within
+/// the maximum, and does not stop tasks on lost hosts.
 pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, plan: &Plan) {
     let Some(service) = state.service(key) else {
         assert!(plan.is_quiet(), "{key} is gone: {plan:?}");
@@ -55,7 +56,7 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
         .collect();
     let occupied = tasks.iter().filter(|task| task.observed.last_status <= TaskStatus::Running).count();
     let ceiling = size(service.bounds.ceiling(service.desired_count));
-    // A deployment that moves traffic has both revisions whole for a while.
+    // A traffic-shifting deployment temporarily runs both revisions at full size, so the maximum does not apply to it.
     let is_bound = service.records.current().is_none_or(|record| record.shift.strategy.is_none());
     assert!(
         starts(plan) == 0 || !is_bound || occupied + starts(plan) <= ceiling,
@@ -79,7 +80,8 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
     }
 }
 
-/// Starts nowhere where a task of it is still to run, and only on instances that serve.
+/// Asserts that a daemon's plan starts tasks only on instances that accept tasks and have no pending or running task of
+/// that daemon.
 fn check_daemon(state: &State, service: &Service, plan: &Plan) {
     for task in started(plan) {
         let instance = state.instance(task.instance).expect("it is placed");
@@ -91,7 +93,8 @@ fn check_daemon(state: &State, service: &Service, plan: &Plan) {
     }
 }
 
-/// A move starts within the ceiling, and only of a service that is steady.
+/// Asserts that a rebalancing plan starts replacement tasks only for steady services, and within their deployment
+/// maximum.
 pub(crate) fn check_moves(state: &State, plan: &Plan) {
     for command in &plan.commands {
         let Command::StartTasks(start) = command else { panic!("moves only start: {command:?}") };
@@ -108,7 +111,7 @@ pub(crate) fn check_moves(state: &State, plan: &Plan) {
     }
 }
 
-/// Places only what waits, and only where tasks may go.
+/// Asserts that a plan places only queued tasks, and only on instances that accept tasks.
 pub(crate) fn check_queue(state: &State, plan: &Plan) {
     let placings = plan.commands.iter().flat_map(|command| match command {
         Command::PlaceTasks(place) => place.placings.as_slice(),
@@ -158,7 +161,8 @@ fn is_healthy(state: &State, service: &Service, task: &Task, now: Timestamp, pol
     task.is_running() && !just_back && is_well && is_known
 }
 
-/// Every service is where it should be, every host runs what it should and nothing else, and nobody wants anything.
+/// Asserts that the simulation has converged: every service is steady, every host runs exactly its desired tasks, and
+/// no planner has work left.
 pub(crate) fn check_recovered(world: &mut World) {
     let services: Vec<_> = world.state.services().cloned().collect();
     for service in services {

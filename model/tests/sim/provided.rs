@@ -1,6 +1,8 @@
-//! Capacity providers: in some runs the hosts belong to two providers, and services have strategies.
+//! Capacity providers in the simulation. In some runs the hosts belong to two providers, and services have capacity
+//! provider strategies.
 //!
-//! Both have managed scaling, so tasks wait. Only one has a group, and its hosts arrive when the faults end.
+//! Both providers have managed scaling, so tasks wait for capacity. Only one has an Auto Scaling group, whose hosts
+//! arrive when the faults end.
 
 use berth_model::autoscaling::{self, Group};
 use berth_model::command::Command;
@@ -33,7 +35,7 @@ impl World {
         }
     }
 
-    /// One provider, both or none.
+    /// Returns a random capacity provider strategy with one provider, both, or none.
     pub(crate) fn any_strategy(&mut self) -> Vec<pb::CapacityProviderStrategyItem> {
         if !self.has_providers {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! Tasks that wait for a place: who asks for them, and the planner that is woken as the real one is.
+//! Queued tasks in the simulation: the requests that queue them, and the queue planner, which is woken like the real
+//! one.
 
 use berth_model::command::Command;
 use berth_model::core::time::Timestamp;
@@ -12,14 +13,14 @@ use crate::oracle;
 use crate::world::World;
 
 impl World {
-    /// Somebody queues a few tasks, small ones and large ones, which mostly end by themselves.
+    /// Queues a few tasks of random size, most of which exit by themselves.
     pub(crate) fn queue_tasks(&mut self) {
         let fate = if self.dice.percent(80) { Fate::Ends(0) } else { Fate::Fine };
         let deadline = self.dice.percent(40).then(|| self.later(5, 60));
         self.queue_any(fate, deadline);
     }
 
-    /// Tasks that wait for as long as it takes, and end.
+    /// Queues tasks that have no placement deadline and that exit by themselves.
     pub(crate) fn queue_patient_tasks(&mut self) {
         (0..3).for_each(|_| self.queue_any(Fate::Ends(0), None));
     }
@@ -39,7 +40,7 @@ impl World {
         self.must(Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks }));
     }
 
-    /// Looks at the queue when a change or its own last look asked for it.
+    /// Runs the queue planner if a state change or its previous plan scheduled a wake-up that is due.
     pub(crate) fn plan_queue(&mut self) {
         for _ in 0..3 {
             if self.queue_at.is_none_or(|at| at > self.now) {
@@ -56,7 +57,7 @@ impl World {
                 self.wake_queue(self.now);
             }
             for command in plan.commands {
-                // A place that is gone meanwhile leaves its task waiting.
+                // The command is not rejected if an instance has become unavailable: the task just stays queued.
                 self.must(command);
             }
         }

@@ -1,12 +1,12 @@
-//! The log as older builds wrote it: every recording in `recorded/` is read and replayed by this build.
+//! Replays Raft logs written by older builds: this build must read and replay every recording in `recorded/`.
 //!
-//! Members of stored types may be added and never renamed or removed, which no compiler checks. So each recording must be
-//! read without a member that nothing takes, and its replay must end in the state whose digest is in `NAME.digest`.
-//! Another digest means that `apply` does something else with old entries, which needs a feature level instead.
+//! Fields of stored types may be added but never renamed or removed, which the compiler cannot check. So each recording
+//! must decode without unknown fields, and its replay must end in the state whose digest is in `NAME.digest`. A
+//! different digest means that `apply` treats old entries differently. Such a change needs a feature level instead.
 //!
-//! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the types as they are now, and
-//! the digest of every recording that has none: do that when they have grown, and keep the older ones. The controller's test of
-//! generated requests records the commands of the other services.
+//! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the current types, and a
+//! digest for every recording that lacks one. Run it when the stored types have grown, and keep the older recordings.
+//! The controller's test of generated requests records the commands of the other services.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use crate::fixture::{START, cluster};
 use crate::world::World;
 use crate::{balanced, coded, named, scaled};
 
-/// This seed gets to nearly every command within its first hundreds.
+/// A seed whose run produces nearly every kind of command within its first few hundred entries.
 const SEED: u64 = 3;
 const COMMANDS: usize = 400;
 
@@ -38,7 +38,7 @@ fn record() -> Vec<u8> {
     entries.flat_map(|entry| entry.encode()).collect()
 }
 
-/// The entries of a recording, and every member of them that this build does not know.
+/// Decodes a recording. Returns its entries, and the paths of all fields that this build does not recognise.
 fn read(bytes: &[u8]) -> (Vec<Envelope>, Vec<String>) {
     let (mut entries, mut unknown) = (Vec::new(), Vec::new());
     let mut reader = rmp_serde::Deserializer::new(bytes);
@@ -92,7 +92,8 @@ fn recorded_logs_of_older_builds_are_replayed() {
 #[test]
 fn a_member_that_nothing_takes_is_found() {
     let entry = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
-    // The envelope is a map of three entries. It gets a fourth, as if a later build had stopped reading that.
+    // The envelope is a MessagePack map of three entries. Add a fourth, which simulates a field that a later build
+    // removed.
     let mut bytes = entry.encode();
     bytes[0] += 1;
     bytes.extend([rmp_serde::to_vec("removed").unwrap(), rmp_serde::to_vec(&1).unwrap()].concat());

@@ -1,4 +1,4 @@
-//! What scales services, and alarms, in a recording, with every member that is stored of them.
+//! Application Auto Scaling and CloudWatch alarm commands for the recorded logs, covering every stored field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -133,7 +133,7 @@ fn changed(command: cloudwatch::Command) -> Command {
     Command::Cloudwatch(Box::new(command))
 }
 
-/// Each command of them once, in an order in which all apply.
+/// Returns every kind of service scaling and alarm command, in an order in which all of them apply.
 pub(crate) fn commands() -> Vec<Command> {
     let change = |command| Command::Autoscaling(Box::new(command));
     let definition = definition("scaled", 1, 64, 64);

@@ -1,9 +1,9 @@
-//! Everything in the simulation, and the passing of time.
+//! The simulated world and its clock.
 //!
-//! Planners are called as the real driver calls them: when a change names their service, when an instance comes to offer
-//! more, or when they asked to be; never just because time passed. So a wake that is forgotten shows as a service that
-//! does not get where it should be. The services that are due plan on one view, and their commands are applied after
-//! each other, so some come too late.
+//! Planners are called as the real driver calls them: when a change concerns their service, when an instance gains
+//! capacity, or at the wake-up time that they requested; never merely because time passed. A missing wake-up therefore
+//! shows as a service that does not converge. All services that are due plan on the same view, and their commands are
+//! applied one after another, so some commands are stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,42 +21,44 @@ use crate::agent::{Agent, Fate};
 use crate::fixture::{CLUSTER, Dice, Machine, START};
 use crate::oracle;
 
-/// How far the clock goes at once.
+/// The amount by which the simulated clock advances in each step.
 const TICK: Duration = Duration::from_millis(500);
 
-/// How long things go wrong.
+/// The duration of the fault phase.
 const SUFFERING: Duration = Duration::from_secs(120);
 
-/// How long it may take until all is well again. A deployment that crashed has to prove itself for a minute.
+/// The time allowed for convergence after the faults stop. A deployment whose tasks crashed must first run stably for a
+/// minute.
 const RECOVERY: Duration = Duration::from_secs(240);
 
 pub(crate) struct World {
     pub(crate) dice: Dice,
     pub(crate) state: Installation,
     pub(crate) revision: u64,
-    /// The last one that the oracle has looked at.
+    /// The last revision that the oracle checked.
     pub(crate) checked: Option<u64>,
     pub(crate) now: Timestamp,
     pub(crate) policy: Policy,
     pub(crate) agents: BTreeMap<InstanceId, Agent>,
-    /// What becomes of tasks by what they run.
+    /// The simulated behaviour of the tasks of each task definition.
     pub(crate) fates: BTreeMap<TaskDefinitionKey, Fate>,
-    /// No controller hears any agent until then.
+    /// All agents are partitioned from the controllers until this time.
     pub(crate) deaf_until: Timestamp,
-    /// When services want to be looked at.
+    /// When each service's planner is next due to run.
     wakes: BTreeMap<ServiceKey, Timestamp>,
-    /// Rounds in a row in which a service had something to do.
+    /// For each service, the number of consecutive planning rounds that produced commands.
     busy: BTreeMap<ServiceKey, u32>,
     silent_since: BTreeMap<InstanceId, Timestamp>,
     reap_at: Timestamp,
-    /// Every command so far, refused ones too.
+    /// Every command proposed so far, including rejected ones.
     pub(crate) log: Vec<Envelope>,
-    /// A bug, to see whether it is found: what planners want to be woken for by the passing of time is forgotten.
+    /// Injects a bug, to test that the simulation detects it: the timed wake-ups that service planners request are
+    /// dropped.
     pub(crate) forgets_wakes: bool,
     /// Whether hosts and services have capacity providers.
     pub(crate) has_providers: bool,
     rebalance_at: Timestamp,
-    /// When the queue wants to be looked at.
+    /// When the queue planner is next due to run.
     pub(crate) queue_at: Option<Timestamp>,
 }
 
@@ -68,7 +70,8 @@ impl World {
         let policy = Policy {
             healthy_after: Duration::from_secs(1 + dice.below(5)),
             instance_lost_after: Duration::from_secs(5 + dice.below(10)),
-            // What is forgotten wakes its service; with the longer one nothing hides a wake that is missing.
+            // Reaping a resource wakes its service, which can mask a missing wake-up. With the longer retention nothing
+            // is reaped during the run.
             retention: Duration::from_secs(*dice.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
             rebalance_after: Duration::from_secs(1 + dice.below(6)),
@@ -99,7 +102,7 @@ impl World {
         world
     }
 
-    /// Everything goes wrong for a while.
+    /// Runs the fault phase: injects random faults and user actions while the clock advances.
     pub(crate) fn suffer(&mut self) {
         let end = self.now.plus(SUFFERING);
         while self.now < end {
@@ -108,7 +111,7 @@ impl World {
         }
     }
 
-    /// The faults stop; gives everything the time it may take.
+    /// Ends all faults, and runs the simulation for the time allowed for recovery.
     pub(crate) fn recover(&mut self) {
         self.end_faults();
         let end = self.now.plus(RECOVERY);
@@ -167,7 +170,7 @@ impl World {
         }
         self.rebalance();
         for command in ecs::plan::drain::plan(&self.state, self.now).commands {
-            // As with services, one may come too late.
+            // Like a service planner's command, a drain command may be stale and get rejected.
             let _ = self.propose(command);
         }
         oracle::check_state(self);
@@ -186,7 +189,7 @@ impl World {
         }
     }
 
-    /// Applies what nothing can be wrong with.
+    /// Applies a command, and asserts that it is accepted.
     pub(crate) fn must(&mut self, command: Command) {
         let text = format!("{command:?}");
         let reply = self.propose(command);
@@ -197,7 +200,7 @@ impl World {
         self.deaf_until <= self.now && self.agents.get(&id).is_some_and(|agent| agent.is_heard(self.now))
     }
 
-    /// Hosts and agents.
+    /// Runs one step of every host. Connected agents also register, take their manifest and send their reports.
     fn live(&mut self) {
         let ids: Vec<InstanceId> = self.agents.keys().copied().collect();
         for id in ids {
@@ -209,7 +212,7 @@ impl World {
             }
             let offer = agent.offer.clone();
             if self.state.instance(id).is_none_or(|known| !known.connected) {
-                // A deregistered instance is refused; its agent gives up.
+                // A deregistered instance cannot register again, so its agent gives up.
                 if self.propose(Command::RegisterInstance(Box::new(offer))).is_err() {
                     self.agents.remove(&id);
                     continue;
@@ -261,7 +264,7 @@ impl World {
                 plans.push(plan);
             }
             for command in plans.into_iter().flat_map(|plan| plan.commands) {
-                // Refused ones came too late; whatever made them so wakes the planner again.
+                // A rejected command was stale. The change that made it stale wakes the planner again.
                 let _ = self.propose(command);
             }
         }
@@ -273,7 +276,7 @@ impl World {
         assert!(*rounds < 60, "{key} is never done: {plan:?}");
     }
 
-    /// Services that are wanted.
+    /// Returns the keys of the ACTIVE services.
     pub(crate) fn active_services(&self) -> Vec<ServiceKey> {
         let cluster = CLUSTER.into();
         let services = self.state.services_in(&cluster);

@@ -1,4 +1,4 @@
-//! Certificates: asked for, issued, and renewed in time.
+//! Tests requesting, issuing and renewing certificates.
 
 use berth_proto::acm::v1 as pb;
 

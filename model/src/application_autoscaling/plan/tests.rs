@@ -1,4 +1,4 @@
-//! What a service is given by its load and by the clock.
+//! Tests how target tracking policies and scheduled actions change a service's desired count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,7 @@ fn put(target: Target) -> Command {
     Command::Autoscaling(Box::new(Change::PutTarget(Box::new(target))))
 }
 
-/// A service of four tasks that is as it should be.
+/// Creates a state with this scalable target and a steady service of four tasks.
 fn machine(target: Target) -> Machine {
     let mut machine = Machine::new();
     let web = definition(WEB, 1, 100, 100);
@@ -75,7 +75,7 @@ fn machine(target: Target) -> Machine {
     machine
 }
 
-/// Nobody sent any metric.
+/// A metric source with no data.
 struct Nothing;
 
 impl Source for Nothing {
@@ -88,14 +88,14 @@ impl Source for Nothing {
     }
 }
 
-/// Five minutes in which four tasks used this much of their CPU.
+/// Returns five minutes of samples in which four tasks used `percent` of their reserved CPU.
 fn samples(percent: f64, now: Timestamp) -> Vec<Sample> {
     let cpu = Load { reserved: 400.0, used: 4.0 * percent, unheard: 0.0 };
     let at = |ago: i64| Timestamp::from_unix_ms(now.unix_ms() - 2_500 * ago);
     (0..120).rev().map(|ago| Sample { at: at(ago), ready: 4, cpu, ..Sample::default() }).collect()
 }
 
-/// Carries out what is planned until nothing is.
+/// Runs the planner and applies its commands for several rounds, then returns the service's desired count.
 fn settle(machine: &mut Machine, percent: f64) -> u32 {
     for _ in 0..5 {
         let samples = samples(percent, machine.now);
@@ -176,7 +176,7 @@ fn bounds_follow_the_clock_and_the_count_follows_them() {
         max,
         fired_at: None,
     };
-    // bounds of the action, count, bounds
+    // Each row: the action's bounds, the expected count, the expected bounds.
     let rows = [((Some(6), None), 6, (6, 20)), ((None, Some(3)), 3, (1, 3)), ((Some(2), Some(9)), 4, (2, 9))];
     for ((min, max), count, (fewest, most)) in rows {
         let schedules = BTreeMap::from([("day".to_owned(), action(min, max, "rate(1 hour)"))]);

@@ -1,4 +1,4 @@
-//! What policies come to, row by row, and over an hour.
+//! Tests target tracking with tables of single decisions, and with simulations of up to an hour.
 
 use super::super::Cause;
 use super::super::sample::Load;
@@ -17,7 +17,7 @@ fn tracking(metric: &Metric) -> Tracking {
     }
 }
 
-/// What a policy wants that has been looking at the same for long enough.
+/// Returns a policy's vote after the metric has been constant at `value` for the whole sample window.
 fn settled(metric: &Metric, (running, desired): (u32, u32), value: f64) -> Vote {
     let now = Timestamp::from_unix_ms(1_000_000);
     let reserved = 100.0 * f64::from(running);
@@ -43,7 +43,7 @@ fn count(votes: &[(Vote, bool)], desired: u32, bounds: (u32, u32)) -> u32 {
 #[test]
 fn a_count_follows_the_metric_within_its_bounds() {
     let requests = Metric::Requests { target_group: "web".to_owned() };
-    // metric, running, desired, bounds, value, expected; the target is 60
+    // Each row: metric, running count, desired count, bounds, metric value, expected count. The target value is 60.
     let rows = [
         (&Metric::Cpu, 4, 4, (1, 20), 90.0, 6),
         (&Metric::Cpu, 10, 10, (1, 20), 61.0, 11),
@@ -61,7 +61,7 @@ fn a_count_follows_the_metric_within_its_bounds() {
         (&requests, 12, 12, (2, 20), 0.0, 2),
         (&requests, 3, 3, (0, 20), 0.0, 0),
         (&Metric::Cpu, 12, 12, (2, 20), NONE, 12),
-        // What is outside the bounds comes back with a change in that direction, and only then.
+        // A count outside the bounds returns to them only when the policy scales in that direction.
         (&Metric::Cpu, 30, 30, (1, 20), 50.0, 20),
         (&Metric::Cpu, 30, 30, (1, 20), 90.0, 30),
         (&Metric::Cpu, 1, 1, (3, 20), 30.0, 1),
@@ -76,7 +76,7 @@ fn a_count_follows_the_metric_within_its_bounds() {
 #[test]
 fn any_policy_adds_tasks_and_all_take_them_away() {
     use super::Vote::{In, Out, Stay, Unknown};
-    // votes, and whether each only adds; expected, of 10
+    // Each row: the votes with their `only_out` flags, and the expected count when starting from 10.
     let rows: [(&[(Vote, bool)], u32); 8] = [
         (&[(Out(12), false), (In(7), false)], 12),
         (&[(Out(12), false), (Out(14), false)], 14),
@@ -94,11 +94,11 @@ fn any_policy_adds_tasks_and_all_take_them_away() {
     assert_eq!(agree(&[(Out(12), false)], 10, most), Outcome::AtMaximum(0), "who asks is told");
 }
 
-/// A service under a load of so many tasks' whole CPU, with 60 % as its target.
+/// A simulated service with a CPU target of 60 %. Its load is measured in fully used tasks.
 struct Service {
     tracking: Tracking,
     desired: u32,
-    /// When each task is past its start.
+    /// When each task finishes warming up.
     ready_at: Vec<Timestamp>,
     samples: Vec<Sample>,
     activities: Vec<Activity>,
@@ -117,7 +117,7 @@ impl Service {
         }
     }
 
-    /// Goes on for a sample.
+    /// Advances the simulation by one sample period under this load, and applies the policy's decision.
     fn go_on(&mut self, load: f64) {
         self.now = self.now.plus(PERIOD);
         let ready = self.ready_at.iter().filter(|at| **at <= self.now).count();
@@ -145,7 +145,7 @@ impl Service {
         let (at, from) = (self.now, self.desired);
         self.activities.push(Activity { id, at, from, to: count, bounds, cause, inputs, obstacle: None });
         self.desired = count;
-        // They start, and then have to get warm.
+        // New tasks take 40 seconds to start and warm up.
         self.ready_at.resize(usize::try_from(count).unwrap(), self.now.plus(Duration::from_secs(40)));
     }
 
@@ -154,7 +154,7 @@ impl Service {
     }
 }
 
-/// Numbers between -1 and 1 that look as if they had no order.
+/// Returns a generator of pseudo-random numbers between -1 and 1.
 fn noise(seed: u64) -> impl FnMut() -> f64 {
     let mut state = seed;
     move || {
@@ -188,7 +188,7 @@ fn an_hour_of_noise_changes_a_count_twice_at_most() {
         for tasks in [4, 10, 40] {
             let (mut service, mut noise) = (Service::new(tasks), noise(seed));
             for tick in 0..1_440 {
-                // Another leader has no samples.
+                // Simulate a leader change: the new leader has no samples.
                 if tick == 700 {
                     service.samples.clear();
                 }

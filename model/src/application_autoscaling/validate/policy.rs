@@ -1,4 +1,4 @@
-//! By what a count follows the load.
+//! Validates Application Auto Scaling requests for scaling policies.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// What a cooldown is where none is given. Source: ECS developer guide, "Target tracking scaling policies".
+/// The default cooldown. Source: ECS developer guide, "Target tracking scaling policies".
 const COOLDOWN_S: i32 = 300;
-/// Source: Application Auto Scaling API, `PolicyName`.
+/// The maximum length of a policy name. Source: Application Auto Scaling API, `PolicyName`.
 const NAME_LENGTH: usize = 256;
 const TRACKING: &str = "TargetTrackingScaling";
 const STEPS: &str = "StepScaling";
 
-/// PutScalingPolicy. One of that name is replaced, and keeps its ARN.
+/// Validates PutScalingPolicy. An existing policy with the same name is replaced and retains its ARN.
 pub fn put_policy(
     request: &pb::PutScalingPolicyRequest,
     view: &State,
@@ -163,7 +163,8 @@ fn predefined(given: &pb::PredefinedMetricSpecification, view: &State) -> Result
     let kind = given.predefined_metric_type();
     let label = given.resource_label();
     let metric = match kind {
-        // Samples are closer to each other than either name asks for.
+        // Standard and high-resolution metrics are treated alike, because Berth samples more often than either
+        // requires.
         "ECSServiceAverageCPUUtilization" | "ECSServiceAverageCPUUtilizationHighResolution" => Metric::Cpu,
         "ECSServiceAverageMemoryUtilization" | "ECSServiceAverageMemoryUtilizationHighResolution" => {
             Metric::Memory
@@ -179,7 +180,7 @@ fn predefined(given: &pb::PredefinedMetricSpecification, view: &State) -> Result
     Ok(metric)
 }
 
-/// By `app/BALANCER/ID/targetgroup/GROUP/ID`.
+/// Resolves the request count metric from a resource label of the form `app/BALANCER/ID/targetgroup/GROUP/ID`.
 fn requests(label: &str, view: &State) -> Result<Metric, ApiError> {
     let group = label.find("targetgroup/").map(|at| view.scope().elb(&label[at..]));
     let tables = view.elb();
@@ -197,7 +198,8 @@ fn requests(label: &str, view: &State) -> Result<Metric, ApiError> {
     })
 }
 
-/// The metrics of the service itself, by the names that they have elsewhere.
+/// Parses a customised metric. The service's own `AWS/ECS` CPU and memory metrics map to the predefined metrics, and
+/// anything else becomes CloudWatch queries.
 fn customized(given: &pb::CustomizedMetricSpecification, target: &Target) -> Result<Metric, ApiError> {
     let dimension = |name: &str| {
         let found = given.dimensions.iter().find(|dimension| dimension.name() == name);
@@ -217,7 +219,7 @@ fn customized(given: &pb::CustomizedMetricSpecification, target: &Target) -> Res
     }
 }
 
-/// What people send, or compute from what is known.
+/// Converts a customised metric, either a single metric or metric math, into CloudWatch queries.
 pub(crate) fn queries(given: &pb::CustomizedMetricSpecification) -> Result<Metric, ApiError> {
     let dimension = |dimension: &pb::MetricDimension| watch::Dimension {
         name: dimension.name.clone(),
@@ -279,7 +281,7 @@ fn alarms(target: &Target, policy: &Policy, view: &State) -> Vec<pb::Alarm> {
     sides.map(alarm).collect()
 }
 
-/// DeleteScalingPolicy.
+/// Validates DeleteScalingPolicy.
 pub fn delete_policy(request: &pb::DeleteScalingPolicyRequest, view: &State) -> Accepted<()> {
     let place = (request.service_namespace.as_deref(), request.resource_id.as_deref());
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
@@ -290,7 +292,7 @@ pub fn delete_policy(request: &pb::DeleteScalingPolicyRequest, view: &State) -> 
     Ok(((), put(next)))
 }
 
-/// DescribeScalingPolicies.
+/// Returns a page of policies for DescribeScalingPolicies.
 pub fn describe_policies(
     request: &pb::DescribeScalingPoliciesRequest,
     view: &State,

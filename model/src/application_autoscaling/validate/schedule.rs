@@ -1,4 +1,5 @@
-//! When the bounds of a service change by the clock.
+//! Validates Application Auto Scaling requests for scheduled actions, which change a service's minimum and maximum
+//! count.
 
 use berth_proto::autoscaling::v1 as pb;
 
@@ -13,10 +14,11 @@ use crate::core::time::Timestamp;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Source: Application Auto Scaling API, `ScheduledActionName`.
+/// The maximum length of a scheduled action's name. Source: Application Auto Scaling API, `ScheduledActionName`.
 const NAME_LENGTH: usize = 256;
 
-/// PutScheduledAction. What is not given of one that is there stays as it is, but for its start and its end.
+/// Validates PutScheduledAction. For an existing action, omitted fields are left unchanged, except that an omitted
+/// start or end time is cleared.
 pub fn put_action(
     request: &pb::PutScheduledActionRequest,
     view: &State,
@@ -82,7 +84,7 @@ fn bounds(action: &pb::ScalableTargetAction) -> Result<(Option<u32>, Option<u32>
     Ok((min, max))
 }
 
-/// DeleteScheduledAction.
+/// Validates DeleteScheduledAction.
 pub fn delete_action(request: &pb::DeleteScheduledActionRequest, view: &State) -> Accepted<()> {
     let place = (request.service_namespace.as_deref(), request.resource_id.as_deref());
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
@@ -94,7 +96,7 @@ pub fn delete_action(request: &pb::DeleteScheduledActionRequest, view: &State) -
     Ok(((), put(next)))
 }
 
-/// DescribeScheduledActions.
+/// Returns a page of scheduled actions for DescribeScheduledActions.
 pub fn describe_actions(
     request: &pb::DescribeScheduledActionsRequest,
     view: &State,

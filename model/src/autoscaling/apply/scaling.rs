@@ -1,4 +1,4 @@
-//! Scaling policies and scheduled actions.
+//! Applies commands for the scaling policies and scheduled actions of Auto Scaling groups.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let mut scaling: Scaling = context.state.asg.scaling.of(group).cloned().unwrap_or_default();
     match command {
         Command::SetPolicy { name, policy: Some(policy), .. } => {
-            // Two concurrent requests must not be given different ARNs for one name.
+            // Reject as stale if the name was taken meanwhile: two concurrent requests must not get different ARNs for
+            // one policy name.
             if scaling.policies.get(name).is_some_and(|known| known.id != policy.id) {
                 return Err(Rejection::Stale { seen: 0, current: 1 });
             }

@@ -1,4 +1,4 @@
-//! Applies the steps in the life of a machine, and the backoff that follows from failed ones.
+//! Applies the lifecycle steps of a machine, and the backoff after failed steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::InstanceStatus;
 
-/// The first and the longest wait before a driver call is repeated.
+/// The initial and maximum delay before a failed driver call is retried.
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
-/// The first and the longest pause of a group after launches have failed.
+/// The initial and maximum time that a group pauses launches after failed launches.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(120), Duration::from_secs(1800));
-/// The pause of scale-in after a driver has rejected a deletion.
+/// How long scale-in is paused after a driver rejects a deletion.
 const DELETE_PAUSE: Duration = Duration::from_secs(1800);
 
 pub(super) fn apply(context: &mut Context<'_>, group: &str, id: &str, step: &Step) -> Reply {
@@ -79,7 +79,7 @@ fn is_allowed(context: &Context<'_>, machine: &Machine, step: &Step) -> bool {
     let (phase, is_active) = (machine.phase, machine.is_active());
     match step {
         Step::Creating { .. } => is_active && phase <= Phase::Creating,
-        // Its agent can register before `create` returns.
+        // Allowed in any phase, because the machine's agent can register before `create` returns.
         Step::Created { .. } => machine.driver_id.is_none(),
         Step::CreateFailed(_) => is_active && phase <= Phase::Creating,
         Step::LaunchFailed(_) => machine.is_starting(),
@@ -87,7 +87,7 @@ fn is_allowed(context: &Context<'_>, machine: &Machine, step: &Step) -> bool {
         Step::Joined { .. } => matches!(phase, Phase::Creating | Phase::Running),
         Step::Assign(_) => phase == Phase::Joined,
         Step::Drain { .. } | Step::Keep(_) => !is_active && matches!(phase, Phase::Joined | Phase::Draining),
-        // A volume may have been moved there since the plan was made.
+        // Check again that nothing pins the machine: a volume may have been moved to it since the plan was made.
         Step::Delete => {
             let is_free = || pinned_by(context.state, machine, context.now).is_none();
             !is_active && phase < Phase::Deleting && (machine.cause() == Some(Cause::Gone) || is_free())
@@ -103,21 +103,23 @@ fn enter(machine: &mut Machine, phase: Phase, now: Timestamp) {
     }
 }
 
-/// The wait after `count` earlier failures: it doubles from the first to the longest, unless the driver asks for more.
+/// Returns the backoff delay after `count` earlier failures. It doubles from `first` up to `longest`, unless the driver
+/// requested a longer delay.
 fn wait((first, longest): (Duration, Duration), count: u32, failure: Option<&Failure>) -> Duration {
     let asked = failure.and_then(|failure| failure.retry_after_s).unwrap_or(0);
     let doubled = first.saturating_mul(1 << count.min(16)).min(longest);
     doubled.max(Duration::from_secs(asked.into()).min(PAUSE.1))
 }
 
-/// Schedules the next call for a machine, and shows why.
+/// Schedules a retry of the machine's failed driver call, and records the reason.
 fn retry(context: &mut Context<'_>, machine: &mut Machine, failure: &Failure, reason: &str) {
     machine.retry_at = Some(context.now.plus(wait(RETRY, machine.failed_calls, Some(failure))));
     machine.failed_calls += 1;
     if let Some(activity) = last_activity(context, machine).filter(|activity| activity.ended_at.is_none()) {
         activity.message = Some(reason.to_owned());
     }
-    // A driver that stays broken must not push everything else out of the history.
+    // Record exponentially fewer events, so that a broken driver does not push everything else out of the event
+    // history.
     if machine.failed_calls.is_power_of_two() {
         note(context, &machine.group, &format!("backs off. {reason}"));
     }
@@ -137,7 +139,7 @@ fn create_failed(
     let is_paused = status.launch_backoff.as_ref().is_some_and(|known| known.lasts_at(now));
     let until = now.plus(wait(PAUSE, status.failures, Some(failure)));
     match code {
-        // The machine may exist, so the call is repeated with the same token.
+        // The machine may have been created, so retry `create` with the same token.
         ErrorCode::Unknown | ErrorCode::Throttled | ErrorCode::Conflict => {
             if !is_paused {
                 let until = now.plus(wait(RETRY, machine.failed_calls, Some(failure)));
@@ -185,7 +187,7 @@ fn launch_failed(context: &mut Context<'_>, machine: &mut Machine, reason: &str)
     give_up(context, machine, reason)
 }
 
-/// Ends a launch. Whatever the driver has made of the machine is deleted.
+/// Abandons a launch, and marks the machine for removal so that anything the driver created for it is deleted.
 fn give_up(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
     let group = find(context, &machine.group, None)?;
     machine.retirement =
@@ -212,7 +214,8 @@ fn delete_failed(
         format!("Driver {} could not delete {}: {}", machine.spec.driver, machine.id, failure.message);
     let is_rejected = !matches!(failure.code, ErrorCode::Unknown | ErrorCode::Throttled);
     let is_optional = matches!(machine.cause(), Some(Cause::ScaleIn | Cause::Refresh | Cause::Outdated));
-    // After a call with an unknown outcome the machine may still vanish, so it gets no tasks again.
+    // Return the machine to service only if its first `delete` was definitely rejected. After a call with an unknown
+    // outcome it may still disappear, so it must not get tasks again.
     if !(is_rejected && is_optional && machine.failed_calls == 0 && is_connected(context.state, machine)) {
         retry(context, machine, failure, &reason);
         return Ok(());
@@ -249,7 +252,7 @@ fn gone(context: &mut Context<'_>, machine: &Machine) -> Reply {
     end_activity(context, machine, ActivityStatus::Successful, None);
     context.state.asg.machines.remove(&(machine.group.clone(), machine.id.clone()));
     let status = status(context, &machine.group);
-    // Its place at the driver is free.
+    // Deleting the machine freed capacity at the driver, so clear the sold-out and quota backoffs.
     if machine.joined_at.is_some() {
         status.sold_out.retain(|(shape, _), _| *shape != machine.spec.shape);
         status.launch_backoff.take_if(|backoff| backoff.code == ErrorCode::Quota);
@@ -257,7 +260,7 @@ fn gone(context: &mut Context<'_>, machine: &Machine) -> Reply {
     APPLIED
 }
 
-/// Drains the machine's container instance until the deadline, or activates it if there is none.
+/// Drains the machine's container instance until `deadline`, or reactivates the instance if `deadline` is `None`.
 fn set_status(
     context: &mut Context<'_>,
     machine: &Machine,
@@ -282,7 +285,8 @@ fn assign(context: &mut Context<'_>, machine: &Machine, provider: Option<&str>) 
     context.changed(Change::Instance { id, cluster, offers_more: true });
 }
 
-/// Records what a machine really offers, so that no more of its shape are launched for tasks that do not fit on it.
+/// Records the resources and attributes that a machine actually registered, so that no more machines of its shape are
+/// launched for tasks that do not fit.
 fn learn(context: &mut Context<'_>, machine: &Machine) {
     let Some(instance) = host(context.state, machine) else { return };
     let profile = Profile {

@@ -1,7 +1,7 @@
-//! Consolidation: removes a machine whose tasks fit on the others with room to spare.
+//! Consolidation: removes a machine whose tasks fit on the other machines with room to spare.
 //!
-//! It only ever removes, one machine at a time. Machines are added when tasks do not fit at all, and removed only if the rest
-//! stays below [`FULLEST_PERCENT`], so a steady load causes no changes.
+//! It never adds machines, and removes one at a time. Machines are added only when tasks do not fit at all, and removed
+//! only if the remaining hosts stay below [`FULLEST_PERCENT`], so a steady load causes no changes.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::autoscaling::view::{host, tasks};
 use crate::core::id::InstanceId;
 use crate::ecs::task::Task;
 
-/// How full the remaining hosts may get.
+/// The maximum CPU and memory reservation of the remaining hosts after consolidation, in percent.
 const FULLEST_PERCENT: u32 = 85;
-/// The least loaded machines that one round tries.
+/// How many of the least loaded machines one planning round considers for removal.
 const TRIES: usize = 10;
 
 impl<'a> Round<'a> {
@@ -62,7 +62,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The hosts that can take the tasks of a machine.
+    /// Returns the hosts that can take over the tasks of a removed machine.
     fn staying_hosts(&self) -> Vec<Bin<'a>> {
         let view = self.view;
         let leaving = view.asg().machines().filter(|machine| !machine.is_active());

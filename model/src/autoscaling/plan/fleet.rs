@@ -1,4 +1,4 @@
-//! What a group can launch now: its shapes and zones, less those that are sold out.
+//! The shapes and zones in which a group can currently launch machines, excluding those that are out of capacity.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use crate::core::id::ClusterName;
 use crate::core::time::Timestamp;
 use crate::ecs::view::capacity_provider::used_by;
 
-/// A shape in a zone.
+/// One launch option: a machine shape in a zone.
 pub(super) struct Choice<'a> {
     pub(super) spec: Spec,
     pub(super) shape: &'a Shape,
-    /// Why it cannot be launched now.
+    /// The active backoff, if the driver has no capacity for this shape in this zone.
     pub(super) sold_out: Option<&'a Backoff>,
 }
 
-/// See the module.
+/// The launch options of a group, with the machine counts needed to choose between them.
 pub(super) struct Fleet<'a> {
     /// The cluster that new machines join.
     pub(super) cluster: ClusterName,
-    /// In the order of the group's instance types.
+    /// The launch options, in the order of the group's instance types.
     pub(super) choices: Vec<Choice<'a>>,
-    /// The backoff of the whole group.
+    /// The active launch backoff that applies to the whole group.
     pub(super) backoff: Option<&'a Backoff>,
-    /// Active machines by zone.
+    /// The number of the group's active machines in each zone.
     zones: BTreeMap<String, u32>,
-    /// Machines of all groups of the driver, by shape.
+    /// The number of machines of each shape, over all groups that use the same driver.
     shapes: BTreeMap<String, u32>,
 }
 
@@ -40,7 +40,7 @@ fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: u
     let mut attributes = resolved.attributes.clone();
     attributes.put("ecs.instance-type", Some(&offer.instance_type));
     attributes.put("ecs.ami-id", Some(&resolved.image_id));
-    // Group names may have characters that attribute values may not.
+    // Set the group attribute only if the name is a valid attribute value. Group names allow more characters.
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if group.name.len() <= 128 && group.name.chars().all(plain) {
         attributes.put(GROUP_ATTRIBUTE, Some(&group.name));
@@ -62,7 +62,7 @@ fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: u
     }
 }
 
-/// A backoff as a sentence.
+/// Describes a backoff for users: its reason, and when the next attempt happens.
 pub(super) fn paused(backoff: &Backoff, now: Timestamp) -> String {
     match backoff.until {
         Some(until) => format!("{} Retrying in {} s.", sentence(&backoff.reason), until.since(now).as_secs()),
@@ -77,7 +77,7 @@ fn sentence(text: &str) -> String {
 // === impl Fleet ===
 
 impl<'a> Fleet<'a> {
-    /// The error says why the group can launch nothing.
+    /// Computes the group's launch options. Returns an error message if the group cannot launch anything.
     pub(super) fn new(round: &Round<'a>) -> Result<Self, String> {
         let (view, group, now) = (round.view, round.group, round.now);
         let resolved = launch::resolve(group, view, round.drivers)?;
@@ -116,7 +116,7 @@ impl<'a> Fleet<'a> {
         Ok(Self { cluster, choices, backoff, zones, shapes })
     }
 
-    /// The template version that new machines get.
+    /// Returns the id and version of the launch template for new machines.
     pub(super) fn template(&self) -> Option<&(String, u32)> {
         self.choices.first()?.spec.template.as_ref()
     }
@@ -125,12 +125,12 @@ impl<'a> Fleet<'a> {
         self.zones.contains_key(zone)
     }
 
-    /// Whether the driver has no room for another machine.
+    /// Returns whether the driver has no capacity or quota for another machine.
     pub(super) fn is_exhausted(&self) -> bool {
         self.backoff.is_some_and(|backoff| backoff.code == ErrorCode::Quota) || self.available().is_empty()
     }
 
-    /// Why no choice is available.
+    /// Explains why the first unavailable launch option cannot be used. Returns `None` if all are available.
     pub(super) fn exhaustion(&self, now: Timestamp) -> Option<String> {
         let choice = self.choices.iter().find(|choice| !self.is_available(choice))?;
         let (shape, max) = (&choice.shape.name, choice.shape.max.unwrap_or_default());
@@ -140,7 +140,8 @@ impl<'a> Fleet<'a> {
         ))
     }
 
-    /// The available choices of each zone, the zone with the fewest machines first.
+    /// Returns the indexes of the available launch options, grouped by zone, starting with the zone that has the fewest
+    /// machines.
     pub(super) fn available(&self) -> Vec<Vec<usize>> {
         let mut zones: Vec<(&String, &u32)> = self.zones.iter().collect();
         zones.sort_by_key(|(_, machines)| **machines);
@@ -153,14 +154,15 @@ impl<'a> Fleet<'a> {
         zones.into_iter().map(in_zone).filter(|choices| !choices.is_empty()).collect()
     }
 
-    /// Counts one more machine of a choice.
+    /// Adds one machine of the launch option at index `at` to the zone and shape counts.
     pub(super) fn take(&mut self, at: usize) {
         let spec = &self.choices[at].spec;
         *self.zones.entry(spec.zone.clone()).or_default() += 1;
         *self.shapes.entry(spec.shape.clone()).or_default() += 1;
     }
 
-    /// A machine for no particular task: of the type that it replaces, or else of the first type.
+    /// Picks and counts a launch option for a machine that no particular task needs. Prefers the `replaced` instance
+    /// type, and otherwise takes the first available type.
     pub(super) fn take_any(&mut self, replaced: Option<&str>) -> Option<usize> {
         let choices = self.available().into_iter().next()?;
         let is_same = |at: &&usize| Some(self.choices[**at].spec.instance_type.as_str()) == replaced;
@@ -169,7 +171,7 @@ impl<'a> Fleet<'a> {
         Some(at)
     }
 
-    /// When the next backoff ends.
+    /// Returns the earliest time at which one of the active backoffs ends.
     pub(super) fn changes_at(&self) -> Option<Timestamp> {
         let all = self.choices.iter().filter_map(|choice| choice.sold_out).chain(self.backoff);
         all.filter_map(|backoff| backoff.until).min()

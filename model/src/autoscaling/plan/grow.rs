@@ -22,7 +22,7 @@ use crate::ecs::lease;
 use crate::ecs::resource::{Capacity, Requirements};
 use crate::ecs::view::{capacity_provider, fargate};
 
-/// How long after its join a host counts as healthy, because its proxy may still be starting.
+/// How long a newly joined host is assumed to be healthy, because its proxy may still be starting.
 const WARM_UP: Duration = Duration::from_secs(60);
 
 impl<'a> Round<'a> {
@@ -68,12 +68,12 @@ impl<'a> Round<'a> {
         self.change(Command::Launch(Launch { group, generation, machines, desired, cause }));
     }
 
-    /// The size at which the needed machines are `targetCapacity` percent of all.
+    /// Returns the group size at which the needed machines make up `targetCapacity` percent of all machines.
     pub(super) fn target(&self) -> u32 {
         self.why.needed.saturating_mul(100).div_ceil(self.settings.target_percent.max(1))
     }
 
-    /// The machines that managed scaling adds in this round.
+    /// Returns the number of machines that managed scaling adds in this round.
     fn managed_step(&self, for_tasks: u32, active: u32) -> u32 {
         match for_tasks.max(self.target().saturating_sub(active)) {
             step if step > 0 && self.settings.is_scaling => {
@@ -83,7 +83,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Keeps the desired capacity at the machines that are in use, and withdraws launches that failed and are no longer needed.
+    /// Raises the desired capacity to cover the machines in use, and lowers it after failed launches that no task needs
+    /// any more. Returns whether it changed.
     fn correct_desired(&mut self, active: u32, for_tasks: u32) -> bool {
         let group = self.group;
         let mut desired = group.desired.max(self.target().min(active));
@@ -121,7 +122,7 @@ impl<'a> Round<'a> {
         if self.group.is_suspended("Launch") {
             return Some("The process Launch is suspended.".to_owned());
         }
-        // Machines that cannot be deleted must not pile up.
+        // Stop launching at twice the maximum size, so that machines that cannot be deleted do not pile up.
         if count(self.machines.len()) >= self.group.max.saturating_mul(2) {
             return Some(
                 "It has twice its maximum size, including machines that are being removed.".to_owned(),
@@ -150,7 +151,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The choices of at most `room` new machines for the waiting tasks. Counts all needed machines on the way.
+    /// Packs the waiting tasks, and returns the launch options for at most `room` new machines. Also counts all needed
+    /// machines.
     fn pack_waiting(&mut self, fleet: &mut Fleet<'a>, room: u32) -> Vec<usize> {
         let (view, cluster) = (self.view, fleet.cluster.clone());
         let waiting = capacity_provider::waiting(view, self.group, &cluster);
@@ -168,7 +170,7 @@ impl<'a> Round<'a> {
         let mut admissible: Vec<Vec<usize>> = bins.iter().map(|bin| packer.admissible(bin)).collect();
         self.explain_misfits(&packer, fleet, &bins, &admissible);
         let mut chosen = Vec::new();
-        // One more than there is room for shows that the group is too small.
+        // Try one machine more than `room` allows, to detect that the group's maximum size is too small.
         while count(chosen.len()) <= room {
             let Some(at) = next_machine(&mut packer, fleet, &bins, &mut admissible) else { break };
             fleet.take(at);
@@ -198,7 +200,7 @@ impl<'a> Round<'a> {
                 ..ContainerInstance::clone(instance)
             });
             let instance = healthy.as_ref().unwrap_or(instance);
-            // A host that has just registered is still counted as starting.
+            // Skip a host that has just registered: its machine is still counted as starting.
             let is_counted =
                 instance.takes_tasks() && starting.binary_search(&instance.spec.ec2_instance_id()).is_err();
             if is_counted && packer.top_up(Bin::new(self.view, instance)) {
@@ -207,7 +209,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Fills starting machines as they were filled when they were planned: the largest first.
+    /// Packs waiting tasks onto the machines that are starting, largest first, as was done when they were planned.
     fn use_starting(&mut self, packer: &mut Packer<'_>) {
         let shapes = self.drivers.get(&self.group.driver).map(|driver| &*driver.shapes).unwrap_or_default();
         let shape = |machine: &Machine| shapes.iter().find(|shape| shape.name == machine.spec.shape);
@@ -256,7 +258,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The container instance that a machine will be. Until one of its shape has joined, it is assumed to have every capability.
+    /// Returns the empty container instance that a machine is expected to become. Until a machine of its shape has
+    /// joined, it is assumed to have every capability.
     fn blank(&self, spec: &Spec, shape: &Shape, kinds: &[Kind<'_>]) -> ContainerInstance {
         let is_alike =
             |machine: &&Machine| machine.spec.shape == spec.shape && machine.spec.template == spec.template;
@@ -315,7 +318,8 @@ fn assumed(shape: &Shape, kinds: &[Kind<'_>]) -> (Capacity, Attributes) {
     (capacity, capabilities.map(|name| (name, None)).chain(values).collect())
 }
 
-/// Fills one more machine, in the emptiest zone that can take a task: the shape that takes most, then the cheapest, then the smallest.
+/// Picks and fills one more machine, in the zone with the fewest machines that can take a task. Prefers the shape that
+/// takes the most load, then the cheapest, then the smallest.
 fn next_machine(
     packer: &mut Packer<'_>,
     fleet: &Fleet<'_>,

@@ -1,6 +1,7 @@
 //! Compares the machines that a driver lists with those in the state.
 //!
-//! A driver is not believed against a connected agent, nor when it omits most machines: an API fault must not look like mass death.
+//! A driver's report is ignored if a connected agent contradicts it, or if it omits most machines: a fault in the
+//! provider's API must not be mistaken for the loss of all those machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,38 +14,39 @@ use crate::command::Command;
 use crate::core::time::Timestamp;
 use crate::state::{Installation, State};
 
-/// How long an orphan is reported before it is deleted. It is longer than any `create`.
+/// How long an orphaned machine is reported before it is deleted. It is longer than any `create` call.
 pub const ORPHAN_AGE: Duration = Duration::from_secs(25 * 60);
-/// How long a new machine may be missing from a list, which is eventually consistent in some clouds.
+/// How long a new machine may be missing from a driver's list, which is eventually consistent in some clouds.
 const LIST_DELAY: Duration = Duration::from_secs(30);
 
-/// What a driver says about a machine.
+/// The state of a machine according to its driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// It is starting or running.
+    /// The machine is starting or running.
     Alive,
-    /// It will be interrupted at this time.
+    /// The machine will be interrupted at this time.
     Noticed(Timestamp),
-    /// It is stopping or stopped.
+    /// The machine is stopping or stopped.
     Stopped,
-    /// It no longer exists.
+    /// The machine does not exist.
     Gone,
 }
 
-/// What follows from a list.
+/// The result of comparing a driver's machine list with the state.
 #[derive(Debug, Default)]
 pub struct Findings<'a> {
-    /// Why the list is not believed. Nothing else is reported then.
+    /// Why the list was ignored as implausible. If set, there are no other findings.
     pub problem: Option<String>,
-    /// The new value of `Driver::orphans`.
+    /// The new value of `Driver::orphans`: the listed machines that belong to no group.
     pub orphans: BTreeMap<String, Timestamp>,
-    /// The orphans to delete.
+    /// The tokens of the orphaned machines that are old enough to delete.
     pub expired: Vec<String>,
-    /// Machines that are not listed as alive, with their regions. `get` must confirm it before [`observed`] is called.
+    /// The machines that the driver did not list as alive, with their regions. Confirm each with the driver's `get`
+    /// before calling [`observed`].
     pub doubtful: Vec<(&'a State, &'a Machine)>,
 }
 
-/// The machines of a driver in all regions.
+/// Returns the machines of a driver in all regions.
 pub fn machines<'a>(
     whole: &'a Installation,
     driver: &'a str,
@@ -53,7 +55,8 @@ pub fn machines<'a>(
     whole.every_region().flat_map(of_region).filter(move |(_, machine)| machine.spec.driver == driver)
 }
 
-/// Compares a list, by token, with a state that was read after it. The call began at `listed_at`.
+/// Compares a driver's machine list, keyed by token, with a state that was read after the list. `listed_at` is when the
+/// `list` call began.
 pub fn compare<'a>(
     whole: &'a Installation,
     driver: &'a Driver,
@@ -73,14 +76,15 @@ pub fn compare<'a>(
             format!("its list lacks {missing} of {} known machines, and is ignored", expected.len());
         return Findings { problem: Some(problem), orphans: driver.orphans.clone(), ..Findings::default() };
     }
-    // Two drivers may share a hypervisor, so a machine of any driver is known.
+    // Two drivers may share a hypervisor, so a machine that belongs to another driver is not an orphan.
     let is_known = |token: &str| whole.every_region().any(|region| region.asg().machine(token).is_some());
     let orphans =
         listed.iter().filter(|(token, seen)| **seen != Seen::Gone && !is_known(token)).take(ORPHANS);
     let since = |token: &String| driver.orphans.get(token).copied().unwrap_or(listed_at);
     let orphans: BTreeMap<String, Timestamp> =
         orphans.map(|(token, _)| (token.clone(), since(token))).collect();
-    // After a restore an orphan may be a machine that is newer than the backup, with data on it.
+    // Never delete orphans after a restore from backup: they may be machines that are newer than the backup and hold
+    // data.
     let is_expired = |since: Timestamp| !whole.was_restored() && listed_at.since(since) >= ORPHAN_AGE;
     let expired =
         orphans.iter().filter(|(_, since)| is_expired(**since)).map(|(token, _)| token.clone()).collect();
@@ -93,7 +97,8 @@ pub fn compare<'a>(
     Findings { problem: None, orphans, expired, doubtful }
 }
 
-/// What to do about a machine of the region `view` of which its driver has confirmed this.
+/// Returns the command, if any, that responds to a machine state confirmed by the driver. `view` is the machine's
+/// region.
 pub fn observed(view: &State, machine: &Machine, seen: Seen, now: Timestamp) -> Option<Command> {
     let group = view.asg().group(&machine.group).filter(|_| machine.is_active())?;
     let step = |step| {

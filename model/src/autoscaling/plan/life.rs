@@ -1,4 +1,4 @@
-//! The next step of each machine: join, drain, delete.
+//! Plans the next lifecycle step of each machine: join, drain or delete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::task::DesiredStatus;
 use crate::host;
 
-/// How long `create` is repeated. It covers a driver that restores a snapshot in 15 minutes.
+/// How long a driver's `create` is retried. It allows for a driver that takes 15 minutes to restore a snapshot.
 const CREATE_LIMIT: Duration = Duration::from_secs(20 * 60);
-/// How long after a drain's deadline a machine is deleted although tasks have not stopped. It covers the default
-/// deregistration delay of 300 s and the longest stop timeout of 120 s.
+/// How long after a drain's deadline a machine is deleted even if its tasks have not stopped. It covers the default
+/// deregistration delay of 300 s plus the longest stop timeout of 120 s.
 const STOP_LIMIT: Duration = Duration::from_secs(420);
-/// The longest drain in a group that is being deleted.
+/// The maximum drain time for the machines of a group that is being deleted.
 const FORCED_DRAIN: Duration = Duration::from_secs(60);
 
 impl<'a> Round<'a> {
@@ -51,7 +51,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The task of a machine that no service would replace, if managed scaling must wait for it.
+    /// Returns a message naming a standalone task on the machine, if managed scaling must wait for it because no
+    /// service would replace it.
     pub(super) fn standalone_task(&self, machine: &Machine) -> Option<String> {
         let mut running = tasks(self.view, machine).filter(|task| task.desired == DesiredStatus::Running);
         let task = running.find(|task| task.service().is_none()).filter(|_| self.settings.is_scaling)?;
@@ -75,7 +76,8 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Without a provider of the group, the attribute is left to the operator.
+    /// Returns a step that updates the machine's capacity provider attribute, if it is out of date. If the group has no
+    /// capacity provider, the attribute is left to the operator.
     fn reassign(&self, machine: &Machine) -> Option<Step> {
         let provider = self.provider?;
         let assigned = host(self.view, machine)?.custom_attributes.value(ATTRIBUTE);
@@ -88,7 +90,8 @@ impl<'a> Round<'a> {
         };
         let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
         if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
-            // A lost host keeps its volumes until it returns or they are released.
+            // Cancel the removal if the host is connected. A lost host still holds its volumes, so wait until it
+            // returns or they are released.
             return instance.connected.then_some(Step::Keep(reason));
         }
         if machine.phase == Phase::Joined {
@@ -114,7 +117,8 @@ impl<'a> Round<'a> {
         Step::Drain { deadline: self.now.plus(time) }
     }
 
-    /// Whether the replacements are in service, or the driver has no room for them and the refresh may go without.
+    /// Returns whether outdated machines may be drained: their replacements are in service, or the driver has no
+    /// capacity for replacements and the instance refresh allows draining first.
     fn may_drain_outdated(&mut self) -> bool {
         if self.group.is_deleting || self.is_at_rest() {
             return true;

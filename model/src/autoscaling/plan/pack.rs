@@ -1,4 +1,4 @@
-//! Packs tasks onto hosts, real or planned, with the placer's own conditions.
+//! Packs tasks onto existing or planned hosts, using the same conditions as task placement.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,19 +14,20 @@ use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::State;
 
-/// The kinds of tasks that one new machine chooses from. It bounds the cost when every task is different.
+/// The maximum number of task kinds considered when filling one new machine. It bounds the cost when every task is
+/// different.
 const SAMPLE: usize = 256;
 
-/// Tasks that the placer cannot tell apart.
+/// A set of tasks that are identical for the purposes of placement.
 pub(super) struct Kind<'a> {
-    /// One of them.
+    /// A representative task of this kind.
     pub(super) task: &'a Task,
     pub(super) facts: &'a Facts,
     rules: Cow<'a, PlacementRules>,
     count: u32,
 }
 
-/// Kinds of tasks, largest first, and how many of each have no place yet.
+/// The state of a packing run: the task kinds, largest first, and how many tasks of each are still unplaced.
 pub(super) struct Packer<'a> {
     view: &'a State,
     pub(super) kinds: &'a [Kind<'a>],
@@ -34,17 +35,17 @@ pub(super) struct Packer<'a> {
     pub(super) left: Vec<u32>,
 }
 
-/// A host and what has been packed onto it.
+/// A host and the tasks that have been packed onto it.
 #[derive(Clone)]
 pub(super) struct Bin<'a> {
     pub(super) instance: &'a ContainerInstance,
     held: Requirements,
-    /// Tasks by kind.
+    /// The number of packed tasks, by the index of their kind.
     pub(super) taken: BTreeMap<usize, u32>,
     tasks: u32,
 }
 
-/// Groups tasks into kinds.
+/// Groups tasks into kinds that are identical for the purposes of placement.
 pub(super) fn kinds<'a>(view: &'a State, tasks: impl IntoIterator<Item = &'a Task>) -> Vec<Kind<'a>> {
     let mut known: BTreeMap<(&TaskDefinitionKey, &str, u32, u32), Vec<Kind<'a>>> = BTreeMap::new();
     for task in tasks {
@@ -61,12 +62,13 @@ pub(super) fn kinds<'a>(view: &'a State, tasks: impl IntoIterator<Item = &'a Tas
     kinds
 }
 
-/// One number for CPU and memory, in which a core weighs as much as 2 GiB.
+/// Combines CPU and memory requirements into one number, in which a core weighs as much as 2 GiB.
 pub(super) fn size(needs: &Requirements) -> u64 {
     u64::from(needs.cpu_units) * 2 + u64::from(needs.memory_mib)
 }
 
-/// Whether a task frees its resources within its stop timeout. One that still drains connections may take much longer.
+/// Returns whether a task will free its resources within its stop timeout. A task that is still draining connections
+/// may take much longer.
 fn is_ending(task: &Task) -> bool {
     !task.is_stopped() && task.observed.last_status >= TaskStatus::Stopping
 }
@@ -74,7 +76,8 @@ fn is_ending(task: &Task) -> bool {
 // === impl Bin ===
 
 impl<'a> Bin<'a> {
-    /// A host with the tasks that stay, and with room set aside for the daemons that it lacks.
+    /// Creates a bin for a host. Excludes tasks that are about to stop, and reserves room for daemon tasks that the
+    /// host does not run yet.
     pub(super) fn new(view: &State, instance: &'a ContainerInstance) -> Self {
         let mut held = instance.held.clone();
         view.tasks_on(instance.id).filter(|task| is_ending(task)).for_each(|task| held.subtract(&task.held));
@@ -113,7 +116,8 @@ impl<'a> Bin<'a> {
         needs.cpu_units <= cpu_units && needs.memory_mib <= memory_mib
     }
 
-    /// How well a task uses what is free: the dot product of both, as shares of the capacity.
+    /// Scores how well a task fits the free space: the dot product of its requirements and the free resources, as
+    /// fractions of the host's capacity.
     fn affinity(&self, needs: &Requirements) -> f64 {
         let term = |needed: u32, free: u32, total: u32| {
             f64::from(needed) * f64::from(free) / f64::from(total.max(1)).powi(2)
@@ -147,7 +151,7 @@ impl<'a> Packer<'a> {
         self.left.iter().all(|left| *left == 0)
     }
 
-    /// Puts the largest tasks that fit into the free space of a host. Returns whether any did.
+    /// Packs the largest tasks that fit into the free space of a host. Returns whether any task was packed.
     pub(super) fn top_up(&mut self, mut bin: Bin<'_>) -> bool {
         for kind in 0..self.kinds.len() {
             while self.left[kind] > 0 && self.admits(&bin, kind) {
@@ -158,12 +162,12 @@ impl<'a> Packer<'a> {
         bin.tasks > 0
     }
 
-    /// The kinds of which an empty machine can take a task.
+    /// Returns the indexes of the task kinds that can be placed on an empty machine.
     pub(super) fn admissible(&self, bin: &Bin<'_>) -> Vec<usize> {
         (0..self.kinds.len()).filter(|kind| self.admits(bin, *kind)).collect()
     }
 
-    /// Tries to fill an empty machine, each time with the task that suits its free space best.
+    /// Tentatively fills an empty machine, repeatedly adding the task that best suits its remaining space.
     pub(super) fn fill<'b>(&self, mut bin: Bin<'b>, admissible: &mut Vec<usize>) -> Bin<'b> {
         admissible.retain(|kind| self.left[*kind] > 0);
         let stride = admissible.len().div_ceil(SAMPLE).max(1);
@@ -185,21 +189,21 @@ impl<'a> Packer<'a> {
         }
     }
 
-    /// How much a filled machine has taken.
+    /// Returns the total size of the tasks packed onto a machine.
     pub(super) fn load(&self, bin: &Bin<'_>) -> u64 {
         let load =
             |(kind, count): (&usize, &u32)| (size(&self.kinds[*kind].task.needs) + 1) * u64::from(*count);
         bin.taken.iter().map(load).sum()
     }
 
-    /// Counts the tasks of a filled machine as placed.
+    /// Marks the tasks packed onto a machine as placed. `taken` holds their counts by kind.
     pub(super) fn commit(&mut self, taken: &BTreeMap<usize, u32>) {
         for (kind, count) in taken {
             self.left[*kind] -= count;
         }
     }
 
-    /// What keeps a task of this kind off a host.
+    /// Returns why a task of this kind cannot be placed on the host, or `None` if it can.
     pub(super) fn obstacle(&self, bin: &Bin<'_>, kind: usize) -> Option<Reason> {
         let task = self.kinds[kind].task;
         let in_group = |other: &Task| other.group == task.group && other.cluster == task.cluster;

@@ -10,7 +10,7 @@ use crate::autoscaling::machine::{Cause, Machine, Phase};
 use crate::autoscaling::refresh::{Outcome, Refresh};
 use crate::autoscaling::view::{host, is_protected, pinned_by};
 
-/// How long a refresh waits for machines that it may not remove. Source: EC2 Auto Scaling, `ScaleInProtectedInstances`.
+/// How long an instance refresh waits for protected machines. Source: EC2 Auto Scaling, `ScaleInProtectedInstances`.
 const PROTECTION_LIMIT: Duration = Duration::from_secs(3600);
 
 impl<'a> Round<'a> {
@@ -68,7 +68,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Whether the desired capacity is in service and warmed up.
+    /// Returns whether the desired number of machines is in service and warmed up.
     pub(super) fn is_at_rest(&mut self) -> bool {
         let joined = self.active().filter(|machine| machine.phase == Phase::Joined).count();
         if count(joined) < self.group.desired {

@@ -1,6 +1,7 @@
 //! Sets a group's desired capacity from its scheduled actions, alarms and target tracking policies.
 //!
-//! Machines that are starting or warming up count as capacity that was already added, so they never cause a second step.
+//! Machines that are starting or warming up count as capacity that was already added, so the same load does not cause a
+//! second scale-out.
 
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ use crate::core::time::Timestamp;
 use crate::plan::Plan;
 use crate::state::State;
 
-/// How often an alarm that stays in its state triggers its policies. Source: CloudWatch user guide, "Alarm actions".
+/// How often an alarm that stays in the same state triggers its policies again. Source: CloudWatch user guide, "Alarm
+/// actions".
 const ALARM_PERIOD: Duration = Duration::from_secs(60);
 
-/// A group with its policies at one moment.
+/// Evaluates a group's scaling policies and scheduled actions at one point in time.
 pub(crate) struct Scaler<'a> {
     pub(crate) view: &'a State,
     pub(crate) group: &'a Group,
@@ -29,13 +31,13 @@ pub(crate) struct Scaler<'a> {
     pub(crate) now: Timestamp,
 }
 
-/// Plans for a group. `samples` are those of the last minutes, oldest first.
+/// Plans the desired capacity of a group. `samples` holds its load over the last few minutes, oldest first.
 pub fn plan(view: &State, name: &str, (samples, source): (&[Sample], &dyn Source), now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let group = view.asg().group(name).filter(|group| !group.is_deleting);
     let Some((group, scaling)) = group.zip(view.asg().scaling.of(name)) else { return plan };
     let scaler = Scaler { view, group, scaling, now };
-    // Managed scaling would remove the empty machines that a policy adds.
+    // Ignore policies under managed scaling, which would remove the empty machines that a policy adds.
     let follows_policies = !group.is_suspended("AlarmNotification") && !view::is_managed(view, group);
     let by_policy = || scaler.by_alarm().or_else(|| scaler.by_tracking(samples, source));
     if let Some(command) = scaler.by_schedule().or_else(|| follows_policies.then(by_policy).flatten()) {
@@ -46,7 +48,8 @@ pub fn plan(view: &State, name: &str, (samples, source): (&[Sample], &dyn Source
     plan
 }
 
-/// The load of a group's warm machines. `used` gives the percentages of CPU and memory that a host has reported.
+/// Samples the load of a group's warmed-up machines. `used` returns the CPU and memory percentages that a host has
+/// reported.
 pub fn sample(
     view: &State,
     group: &Group,
@@ -76,7 +79,7 @@ fn is_warm(machine: &Machine, warmup: Duration, now: Timestamp) -> bool {
 // === impl Scaler ===
 
 impl Scaler<'_> {
-    /// The capacity that a step policy wants while its metric is this far from the threshold.
+    /// Returns the capacity that a step policy requests when its metric is `distance` from the alarm threshold.
     pub(crate) fn stepped(&self, policy: &Policy, steps: &Steps, distance: f64) -> u32 {
         let (desired, warmup) = (self.group.desired, policy.pause(self.group));
         let wanted = steps.apply(desired, distance);
@@ -90,7 +93,8 @@ impl Scaler<'_> {
         }
     }
 
-    /// Whether a simple policy must wait: for machines that are still to join, or for its cooldown after the last change.
+    /// Returns whether a simple scaling policy must wait, either for machines that have yet to join or for its cooldown
+    /// after the last change.
     pub(crate) fn is_cooling_down(&self, policy: &Policy, wanted: u32) -> bool {
         let joined = self.machines().filter(|machine| is_warm(machine, Duration::ZERO, self.now)).count();
         if wanted > self.group.desired && super::count(joined) < self.group.desired {
@@ -102,7 +106,7 @@ impl Scaler<'_> {
         self.now.since(ended) < policy.pause(self.group)
     }
 
-    /// The command for a policy's decision, unless the capacity stays.
+    /// Returns the command for a policy's decision, or `None` if the desired capacity would not change.
     pub(crate) fn scale(&self, policy: &str, wanted: u32, trigger: &str) -> Option<Command> {
         let (group, bounds) = (self.group, self.bounds());
         let (from, to) = (group.desired, bounds.clamp(wanted));
@@ -129,7 +133,8 @@ impl Scaler<'_> {
         (from != to).then(|| Command::Scale { set, activity: Box::new(activity) })
     }
 
-    /// Actions that were missed during an outage run once each, in the order of their last times.
+    /// Returns the command for the next scheduled action that is due. Actions missed during an outage run once each,
+    /// ordered by when they were last due.
     fn by_schedule(&self) -> Option<Command> {
         let due = self.scaling.actions.iter().filter(|(_, action)| action.next <= self.now);
         let (name, action) = due.min_by_key(|(_, action)| self.last_due(action))?;
@@ -139,7 +144,8 @@ impl Scaler<'_> {
         Some(Command::Run { group, name: name.clone(), seen, next, set })
     }
 
-    /// The last time at which an action was due. It searches backwards, so that a long outage costs little.
+    /// Returns the last time at which an action was due. Searches backwards from now, so that it is cheap even after a
+    /// long outage.
     fn last_due(&self, action: &Action) -> Timestamp {
         let Ok(Some(schedule)) = action.schedule() else { return action.next };
         let after = |time: &Timestamp| action.after(&schedule, *time).filter(|next| *next <= self.now);
@@ -149,7 +155,8 @@ impl Scaler<'_> {
         std::iter::successors(first.or(Some(action.next)), after).last().unwrap_or(action.next)
     }
 
-    /// A bound that the action does not set gives way to the one that it sets.
+    /// Returns the group sizes that a scheduled action sets. If the action sets only the minimum or the maximum, the
+    /// other is adjusted so that they do not cross.
     fn scheduled_sizes(&self, name: &str, action: &Action) -> SetDesired {
         let (group, size) = (self.group, |given: Option<i32>| given.map(i32::unsigned_abs));
         let (min, max) = (size(action.spec.min_size), size(action.spec.max_size));
@@ -169,7 +176,8 @@ impl Scaler<'_> {
         }
     }
 
-    /// If several alarms fire, the largest capacity wins, as on AWS.
+    /// Returns the command for the policies that alarms trigger. If several alarms fire, the largest capacity wins, as
+    /// on AWS.
     fn by_alarm(&self) -> Option<Command> {
         let (tables, scope) = (self.view.cloudwatch(), self.view.scope());
         let mut wishes = Vec::new();
@@ -203,7 +211,8 @@ impl Scaler<'_> {
             .is_none_or(|changed| since > changed || self.now.since(changed) >= ALARM_PERIOD)
     }
 
-    /// A policy that is waiting wants the present capacity, so that another cannot scale in meanwhile.
+    /// Returns the capacity that a policy requests for an alarm. A policy that must wait requests the current capacity,
+    /// so that another policy cannot scale in meanwhile.
     fn wanted(&self, policy: &Policy, alarm: &Alarm) -> Option<u32> {
         let desired = self.group.desired;
         match &policy.rule {
@@ -237,7 +246,7 @@ impl Scaler<'_> {
         self.scale(name, wanted, &format!("A value of {value:.1} for {metric}, with a target of {target},"))
     }
 
-    /// Whether the metrics show the group as it is: no machine is starting, warming up or leaving.
+    /// Returns whether the group's metrics are representative: no machine is starting, warming up or being removed.
     fn is_settled(&self, warmup: Duration) -> bool {
         self.view.asg().active_refresh(&self.group.name).is_none()
             && self.machines().all(|machine| is_warm(machine, warmup, self.now))

@@ -1,4 +1,5 @@
-//! Scale-in: which machines go when a group is larger than desired, and when managed scaling removes idle ones.
+//! Scale-in: chooses the machines to remove when a group is larger than desired, and decides when managed scaling
+//! removes idle machines.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ use crate::autoscaling::machine::{Cause, Machine, Phase};
 use crate::autoscaling::view::{host, is_daemon, is_protected, pinned_by};
 use crate::core::time::Timestamp;
 
-/// How long after a restore managed scaling leaves older machines alone. One that looks idle may have a volume that the backup lacks.
+/// How long after a restore from backup managed scaling does not remove older machines. A machine that appears idle may
+/// hold a volume that is missing from the backup.
 const AFTER_RESTORE: Duration = Duration::from_secs(24 * 3600);
 
 impl<'a> Round<'a> {
@@ -43,7 +45,7 @@ impl<'a> Round<'a> {
         if active > group.desired {
             let free = self.removable(self.active().collect());
             let chosen = self.choose(free, active - group.desired, template);
-            // The desired capacity is already lower.
+            // Pass `is_replaced = true`, because the desired capacity has already been lowered.
             return self.retire(&chosen, true, Cause::ScaleIn, self.status.cause.clone());
         }
         if !self.settings.is_scaling {
@@ -63,7 +65,7 @@ impl<'a> Round<'a> {
         self.remove_idle(active, template);
     }
 
-    /// Those of these machines that scale-in may remove. It explains the others.
+    /// Returns the machines that scale-in may remove, and records in the explanation why the others must stay.
     pub(super) fn removable(&mut self, machines: Vec<&'a Machine>) -> Vec<&'a Machine> {
         let mut free = Vec::new();
         for machine in machines {
@@ -79,7 +81,8 @@ impl<'a> Round<'a> {
         free
     }
 
-    /// Whether a machine has been in service long enough for managed scaling to remove it. It explains if not.
+    /// Returns whether a machine has been in service long enough for managed scaling to remove it. If not, records the
+    /// reason in the explanation.
     pub(super) fn has_settled(&mut self, machine: &Machine) -> bool {
         let Some(joined_at) = machine.joined_at else { return false };
         let restored_at = self.view.restored_at().filter(|at| *at >= joined_at);
@@ -154,11 +157,12 @@ impl<'a> Round<'a> {
         let tasks = machine.instance.into_iter().flat_map(|instance| self.view.tasks_on(instance));
         let stops =
             tasks.filter(|task| !is_daemon(self.view, task)).filter_map(|task| task.observed.stopped_at);
-        // A host's clock may be ahead.
+        // Ignore stop times more than a minute in the future, because a host's clock may be ahead.
         stops.filter(|at| *at <= self.now.plus(Duration::from_secs(60))).fold(machine.since, Timestamp::max)
     }
 
-    /// Machines that are not in service go first, then in managed groups empty ones, then those of the fullest zone.
+    /// Chooses the machines to remove: first those not in service, then empty machines if the group uses managed
+    /// scaling, then those in the zone with the most machines.
     fn choose(
         &self,
         mut free: Vec<&'a Machine>,

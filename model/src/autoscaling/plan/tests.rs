@@ -1,4 +1,5 @@
-//! Groups with a simulated driver and simulated agents. The real planners of services and queues place the tasks.
+//! Tests the Auto Scaling group planner with a simulated driver and simulated agents. The real service and queue
+//! planners place the tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,17 +33,17 @@ const GROUP: &str = "pool";
 struct World {
     cluster: fixture::Machine,
     ids: Ids,
-    /// The machines that the driver has now.
+    /// The ids of the machines that currently exist in the simulated driver.
     exist: BTreeSet<String>,
-    /// How many it has ever created.
+    /// The total number of machines that the simulated driver has created.
     created: usize,
     create_error: Option<ErrorCode>,
     delete_error: Option<ErrorCode>,
     /// Whether new machines join.
     joins: bool,
-    /// Memory that hosts keep for themselves.
+    /// The memory that each host reserves for itself and does not offer to tasks.
     reserved_mib: u32,
-    /// The fewest healthy tasks that the service `web` had since this was reset.
+    /// The lowest number of healthy tasks that the service `web` has had since this field was reset.
     fewest: usize,
 }
 
@@ -52,7 +53,7 @@ fn shape(name: &str, cpu_units: u32, memory_mib: u32, price: f64) -> Shape {
 }
 
 impl World {
-    /// An empty group of up to ten machines with 1,000 CPU units and 1,000 MiB, with managed scaling.
+    /// Creates an empty group with managed scaling, of up to ten machines with 1,000 CPU units and 1,000 MiB each.
     fn new() -> Self {
         let mut world = Self {
             cluster: fixture::Machine::new(),
@@ -73,7 +74,7 @@ impl World {
         world
     }
 
-    /// The same without managed scaling, at this size.
+    /// Creates a group like [`World::new`], but with `desired` machines and without managed scaling.
     fn fixed(desired: u32) -> Self {
         let mut world = Self::new();
         world.provider(|provider| provider.managed_scaling = None);
@@ -118,7 +119,7 @@ impl World {
         self.must(autoscaling::Command::PutGroup(Box::new(group)));
     }
 
-    /// Creates a service of the provider whose tasks need this much CPU and memory.
+    /// Creates a service on the group's capacity provider. `size` is the CPU and memory that each task needs.
     fn serve(&mut self, name: &str, count: u32, size: (u32, u32)) {
         self.serve_with(name, count, size, |_| ());
     }
@@ -206,7 +207,7 @@ impl World {
         has_changed
     }
 
-    /// What the leader's worker and the machines do.
+    /// Simulates the driver calls of the leader's worker, and machines joining. Returns whether anything changed.
     fn drive(&mut self) -> bool {
         let (revision, now) = (self.cluster.revision, self.cluster.now);
         let failure = |code| Failure { code, message: format!("{code:?}"), retry_after_s: None };
@@ -214,7 +215,7 @@ impl World {
             match (machine.phase, self.create_error, self.delete_error) {
                 (Phase::Planned | Phase::Creating, error, _) if machine.is_active() => {
                     self.step(machine, Step::Creating { join_token: machine.id.clone() });
-                    // A failed call may leave a half-made machine.
+                    // Even a failed `create` may leave a partially created machine.
                     self.created += usize::from(self.exist.insert(machine.id.clone()));
                     let created = Step::Created { driver_id: machine.id.clone(), address: None };
                     self.step(machine, error.map(failure).map_or(created, Step::CreateFailed));
@@ -260,7 +261,7 @@ impl World {
         self.cluster.register(instance);
     }
 
-    /// The agents start and stop what they are told to.
+    /// Simulates agents starting and stopping their assigned tasks. Returns whether anything changed.
     fn obey(&mut self) -> bool {
         let state = &self.cluster.state;
         let told = state.tasks().filter(|task| !task.is_stopped() && state.is_reachable(task));
@@ -276,7 +277,7 @@ impl World {
         self.cluster.revision != revision
     }
 
-    /// Everything that happens without time passing.
+    /// Runs the planners, the driver and the agents until nothing changes, without advancing the clock.
     fn settle(&mut self) {
         for _ in 0..200 {
             let has_changed = self.plan() | self.drive() | self.obey();
@@ -288,7 +289,7 @@ impl World {
         panic!("it does not settle: {}", self.events());
     }
 
-    /// Lets this many seconds pass, in steps of ten.
+    /// Advances the simulation by `seconds`, in steps of ten seconds.
     fn pass(&mut self, seconds: u64) {
         self.settle();
         for _ in 0..seconds.div_ceil(10) {

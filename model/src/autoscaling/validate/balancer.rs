@@ -1,4 +1,5 @@
-//! The load balancers and target groups of a group. They have no effect: ECS services register their own targets.
+//! Validates attaching load balancers and target groups to an Auto Scaling group. They are stored but have no effect,
+//! because ECS services register their own targets.
 
 use super::{changeable, put};
 use crate::autoscaling::Group;
@@ -7,21 +8,21 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// Of each kind. Source: quotas of EC2 Auto Scaling.
+/// The maximum number of load balancers, and of target groups, attached to a group. Source: EC2 Auto Scaling quotas.
 const ATTACHED: usize = 50;
-/// Source: EC2 Auto Scaling API, `TargetGroupARNs`.
+/// The maximum length of a load balancer name or target group ARN. Source: EC2 Auto Scaling API, `TargetGroupARNs`.
 const LENGTH: usize = 511;
 
-/// Which of a group's lists is meant.
+/// Selects a group's list of classic load balancers or its list of target groups.
 #[derive(Clone, Copy, Debug)]
 pub enum List {
-    /// `LoadBalancerNames`.
+    /// The classic load balancers (`LoadBalancerNames`).
     Classic,
-    /// `TargetGroupARNs`.
+    /// The target groups (`TargetGroupARNs`).
     TargetGroups,
 }
 
-/// The four operations that attach and detach.
+/// Validates the four operations that attach or detach classic load balancers and target groups.
 pub fn change(name: &str, list: List, (add, remove): (&[String], &[String]), view: &State) -> Accepted<()> {
     let mut group = changeable(name, view)?.clone();
     edit(&mut group, list, add, remove)?;

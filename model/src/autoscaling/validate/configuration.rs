@@ -1,4 +1,5 @@
-//! Launch configurations. Each is stored as a launch template with one version, under a name that no template can have.
+//! Validates requests for launch configurations. Each is stored as a launch template with one version, under a name
+//! that no real template can have.
 
 use berth_proto::asg::v1 as pb;
 use berth_proto::ec2::v1 as ec2;
@@ -16,18 +17,18 @@ use crate::ec2::view::launch_template::users;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Source: EC2 Auto Scaling API, `CreateLaunchConfiguration`.
+/// The maximum length of a launch configuration's name. Source: EC2 Auto Scaling API, `CreateLaunchConfiguration`.
 const NAME_LENGTH: usize = 255;
-/// The size of a launch configuration without its user data.
+/// The maximum size of a launch configuration, excluding its user data.
 const BYTES: usize = 4_096;
 
-/// The template that stands for the launch configuration with this name.
+/// Returns the launch template that stores the launch configuration with this name.
 pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a LaunchTemplate, ApiError> {
     let found = view.launch_templates().by_name(&stored_name(name)).map(AsRef::as_ref);
     found.ok_or_else(|| ApiError::invalid(format!("Launch configuration name not found - {name:.255}")))
 }
 
-/// How a group refers to it.
+/// Returns the launch template reference with which a group uses the named launch configuration.
 pub fn reference(name: &str, view: &State) -> Result<pb::LaunchTemplateSpecification, ApiError> {
     let launch_template_id = Some(find(name, view)?.id.clone());
     Ok(pb::LaunchTemplateSpecification {
@@ -37,7 +38,7 @@ pub fn reference(name: &str, view: &State) -> Result<pb::LaunchTemplateSpecifica
     })
 }
 
-/// `CreateLaunchConfiguration`.
+/// Validates `CreateLaunchConfiguration`.
 pub fn create(
     request: &pb::CreateLaunchConfigurationRequest,
     view: &State,
@@ -87,7 +88,7 @@ pub fn create(
     Ok(((), Command::LaunchTemplate(Box::new(launch_template::Command::Create(Box::new(template))))))
 }
 
-/// `DescribeLaunchConfigurations`.
+/// Returns a page of launch configurations for `DescribeLaunchConfigurations`.
 pub fn describe(
     request: &pb::DescribeLaunchConfigurationsRequest,
     view: &State,
@@ -109,7 +110,7 @@ pub fn describe(
     Ok(Page { items: items.collect(), next_token: page.next_token })
 }
 
-/// `DeleteLaunchConfiguration`.
+/// Validates `DeleteLaunchConfiguration`.
 pub fn delete(request: &pb::DeleteLaunchConfigurationRequest, view: &State) -> Accepted<()> {
     let name = request.launch_configuration_name();
     let template = find(name, view)?;
@@ -127,7 +128,8 @@ fn stored_name(name: &str) -> String {
     format!("launch-configuration:{name}")
 }
 
-/// The request without its user data, and with AWS's defaults.
+/// Converts the request into the launch configuration to return in responses, with AWS's defaults and without the user
+/// data.
 fn echo(request: pb::CreateLaunchConfigurationRequest) -> pb::LaunchConfiguration {
     pb::LaunchConfiguration {
         launch_configuration_name: request.launch_configuration_name,

@@ -1,4 +1,5 @@
-//! The lists of groups, instances, tags, activities and refreshes: filters and pages. Unknown names and ids match nothing.
+//! Filtering and paging for the requests that list groups, instances, tags, activities and instance refreshes. Unknown
+//! names and ids match nothing.
 
 use berth_proto::asg::v1 as pb;
 use chrono::{DateTime, NaiveDateTime};
@@ -12,13 +13,13 @@ use crate::core::time::Timestamp;
 use crate::state::State;
 use crate::validate::Listed;
 
-/// Names or ids of a request, and the values of all its filters.
+/// The maximum number of names or ids in a request, and of values over all its filters.
 const SELECTORS: usize = 100;
 
 const FROM: &str = "StartTimeLowerBound";
 const UNTIL: &str = "StartTimeUpperBound";
 
-/// `DescribeAutoScalingGroups`.
+/// Returns a page of groups for `DescribeAutoScalingGroups`.
 pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a State) -> Listed<&'a Group> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let is_named = selector("AutoScalingGroupNames", &request.auto_scaling_group_names)?;
@@ -35,7 +36,7 @@ pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a Stat
     Ok(bounds.cut(groups, Order::Ascending, |group| group.name.clone()))
 }
 
-/// `DescribeAutoScalingInstances`.
+/// Returns a page of machines for `DescribeAutoScalingInstances`.
 pub fn instances<'a>(
     request: &pb::DescribeAutoScalingInstancesRequest,
     view: &'a State,
@@ -47,7 +48,7 @@ pub fn instances<'a>(
     Ok(bounds.cut(machines, Order::Ascending, |machine| machine.id.clone()))
 }
 
-/// `DescribeTags`: the group's name, the key and the tag.
+/// Returns a page of tags for `DescribeTags`. Each item is the group's name, the tag's key and the tag.
 pub fn tags<'a>(
     request: &pb::DescribeTagsRequest,
     view: &'a State,
@@ -67,11 +68,11 @@ pub fn tags<'a>(
             _ => allows(filter, if tag.propagates { "true" } else { "false" }),
         })
     });
-    // A group's name has no space.
+    // A space is a safe separator in the page key, because group names contain no spaces.
     Ok(bounds.cut(tags, Order::Ascending, |(group, key, _)| format!("{group} {key}")))
 }
 
-/// `DescribeScalingActivities`, newest first.
+/// Returns a page of activities for `DescribeScalingActivities`, newest first.
 pub fn activities<'a>(
     request: &pb::DescribeScalingActivitiesRequest,
     view: &'a State,
@@ -98,7 +99,7 @@ pub fn activities<'a>(
     Ok(bounds.cut(activities, Order::Descending, |(_, activity)| by_time(activity.started_at, &activity.id)))
 }
 
-/// `DescribeInstanceRefreshes`, newest first.
+/// Returns a page of refreshes for `DescribeInstanceRefreshes`, newest first.
 pub fn refreshes<'a>(request: &pb::DescribeInstanceRefreshesRequest, view: &'a State) -> Listed<&'a Refresh> {
     let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
     let is_named = selector("InstanceRefreshIds", &request.instance_refresh_ids)?;
@@ -111,13 +112,13 @@ fn by_time(time: Timestamp, id: &str) -> String {
     format!("{:020} {id}", time.unix_ms())
 }
 
-/// Whether a name is in the list. An empty list selects everything.
+/// Returns a predicate that tests whether a name is in `names`. An empty list selects everything.
 fn selector<'a>(field: &str, names: &'a [String]) -> Result<impl Fn(&str) -> bool + use<'a>, ApiError> {
     check_count(field, names.len())?;
     Ok(move |name: &str| names.is_empty() || names.iter().any(|listed| listed == name))
 }
 
-/// Checks the size of all filters, and the names of some.
+/// Checks the total number of values in `all` filters, and that each filter in `named` has one of the allowed `names`.
 fn check_filters<'a>(
     all: &[pb::Filter],
     mut named: impl Iterator<Item = &'a pb::Filter>,
@@ -138,7 +139,7 @@ fn allows(filter: &pb::Filter, value: &str) -> bool {
     filter.values.is_empty() || filter.values.iter().any(|listed| listed == value)
 }
 
-/// ISO 8601. Without an offset it is UTC.
+/// Parses an ISO 8601 time. A time without an offset is UTC.
 fn time(text: &str) -> Result<Timestamp, ApiError> {
     let with_offset = DateTime::parse_from_rfc3339(text).map(|time| time.naive_utc());
     match with_offset.or_else(|_| text.parse::<NaiveDateTime>()) {

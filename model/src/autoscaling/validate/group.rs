@@ -1,7 +1,7 @@
-//! Creating, changing, resizing and deleting groups.
+//! Validates requests that create, update, resize and delete Auto Scaling groups.
 //!
-//! Only a change of what a group launches is checked against its driver and template. So a group can always shrink and be
-//! deleted, even after its driver has been removed.
+//! A group is checked against its driver and launch template only when its launch settings change. So a group can
+//! always shrink and be deleted, even after its driver has been removed.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use crate::ecs::view::capacity_provider;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Source: EC2 Auto Scaling API, `CreateAutoScalingGroup`.
+/// The maximum length of a group's name. Source: EC2 Auto Scaling API, `CreateAutoScalingGroup`.
 const NAME_LENGTH: usize = 255;
-/// Instances that an error lists.
+/// The maximum number of instance ids listed in an error message.
 const NAMED_INSTANCES: usize = 5;
 
-/// `CreateAutoScalingGroup`. The subject is the group's name.
+/// Validates `CreateAutoScalingGroup` and returns the group's name.
 pub fn create(
     request: &pb::CreateAutoScalingGroupRequest,
     view: &State,
@@ -52,7 +52,7 @@ pub fn create(
     Ok((name, admit(group, view, drivers)?))
 }
 
-/// `UpdateAutoScalingGroup`. The subject is the group's name.
+/// Validates `UpdateAutoScalingGroup` and returns the group's name.
 pub fn update(
     request: &pb::UpdateAutoScalingGroupRequest,
     view: &State,
@@ -71,7 +71,7 @@ pub fn update(
     Ok((old.name.clone(), command))
 }
 
-/// `DeleteAutoScalingGroup`. The subject is the group's name.
+/// Validates `DeleteAutoScalingGroup` and returns the group's name.
 pub fn delete(
     request: &pb::DeleteAutoScalingGroupRequest,
     view: &State,
@@ -81,7 +81,8 @@ pub fn delete(
     let group = find(request.auto_scaling_group_name(), view)?;
     let name = group.name.clone();
     settings::check_deletable(group, request.force_delete())?;
-    // AWS allows it and leaves a broken provider. The code is not `ResourceInUse`, which Terraform retries for ten minutes.
+    // Reject deleting a group that a capacity provider uses. AWS allows this and leaves the provider broken. The code
+    // is not `ResourceInUse`, which Terraform retries for ten minutes.
     if let Some(provider) = capacity_provider::of_group(view, &name) {
         return Err(ApiError::invalid(format!(
             "AutoScalingGroup {name} is used by the capacity provider {}. Delete the capacity provider first.",
@@ -111,7 +112,7 @@ pub fn delete(
     Ok((name.clone(), put(group)))
 }
 
-/// `SetDesiredCapacity`.
+/// Validates `SetDesiredCapacity`.
 pub fn set_desired(
     request: &pb::SetDesiredCapacityRequest,
     view: &State,
@@ -160,7 +161,7 @@ fn check_new(name: &str, view: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A new group is an empty one that is updated with the request's fields.
+/// Converts a create request into an update request, because a group is created by updating an empty group.
 fn as_update(request: &pb::CreateAutoScalingGroupRequest) -> pb::UpdateAutoScalingGroupRequest {
     let request = request.clone();
     pb::UpdateAutoScalingGroupRequest {
@@ -207,7 +208,8 @@ fn change(
     launch::set_zones(group, request, view, drivers)
 }
 
-/// Without `DesiredCapacity`, the desired capacity moves into the new bounds.
+/// Applies the request's minimum, maximum and desired size. Without `DesiredCapacity`, the current desired capacity is
+/// clamped to the new bounds.
 fn resize(group: &mut Group, request: &pb::UpdateAutoScalingGroupRequest) -> Result<(), ApiError> {
     group.min = request.min_size.map_or(Ok(group.min), |min| size("MinSize", min))?;
     group.max = request.max_size.map_or(Ok(group.max), |max| size("MaxSize", max))?;
@@ -238,7 +240,8 @@ fn check_desired(group: &Group, desired: u32) -> Result<(), ApiError> {
     )))
 }
 
-/// Rejects a smaller size that the group can never reach. Terraform would wait for it until its timeout.
+/// Rejects a smaller size that the group can never reach, because Terraform would wait for that size until it times
+/// out.
 fn check_shrinks(group: &Group, desired: u32, view: &State, now: Timestamp) -> Result<(), ApiError> {
     if desired >= group.desired && desired > 0 {
         return Ok(());

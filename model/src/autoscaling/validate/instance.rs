@@ -1,4 +1,4 @@
-//! Protecting, replacing and terminating single instances of a group.
+//! Validates requests that protect, replace or terminate individual instances of a group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,29 +12,30 @@ use crate::core::error::ApiError;
 use crate::state::State;
 use crate::validate::{Admission, Decided, check_names};
 
-/// Source: EC2 Auto Scaling API, `SetInstanceProtection`.
+/// The maximum number of instances per request. Source: EC2 Auto Scaling API, `SetInstanceProtection`.
 const PROTECTED_PER_CALL: usize = 50;
-/// Source: EC2 Auto Scaling API, `TerminateInstanceInAutoScalingGroup`.
+/// The maximum number of instances per request. Source: EC2 Auto Scaling API, `TerminateInstanceInAutoScalingGroup`.
 const TERMINATED_PER_CALL: usize = 100;
 
 /// The instances that a request terminates.
 #[derive(Debug)]
 pub struct Terminated {
-    /// Their group.
+    /// The name of the instances' Auto Scaling group.
     pub group: String,
-    /// Their ids.
+    /// The ids of the terminated instances.
     pub machines: Vec<String>,
     /// Whether the request used `InstanceIds`, whose response is a list.
     pub is_batch: bool,
 }
 
-/// `SetInstanceProtection`.
+/// Validates `SetInstanceProtection`.
 pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> Decided<()> {
     let group = find(request.auto_scaling_group_name(), view)?;
     let is_protected = required("ProtectedFromScaleIn", request.protected_from_scale_in)?;
     check_names("InstanceIds", &request.instance_ids, PROTECTED_PER_CALL)?;
-    // Terraform empties a group and then unprotects the instances that it listed before. If one has gone in between and
-    // the call fails, Terraform ignores the error and waits for the others, which are still protected.
+    // Skip missing instances when unprotecting an emptied group. Terraform empties a group and then unprotects the
+    // instances that it listed earlier. If the call failed because one was deleted in between, Terraform would ignore
+    // the error and wait for the others, which would still be protected.
     let skips_missing = !is_protected && group.max == 0;
     let found = request.instance_ids.iter().map(|id| member(group, id, view));
     let found = found.filter(|found| found.is_ok() || !skips_missing).collect::<Result<Vec<_>, _>>()?;
@@ -47,7 +48,7 @@ pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> Deci
     ))
 }
 
-/// `SetInstanceHealth`. An unhealthy instance is replaced at once, so the mark cannot be taken back.
+/// Validates `SetInstanceHealth`. An unhealthy instance is replaced at once, so it cannot be marked healthy again.
 pub fn set_health(
     request: &pb::SetInstanceHealthRequest,
     view: &State,
@@ -81,7 +82,7 @@ pub fn set_health(
     Ok(((), Some(retire(group, &[machine], group.desired, Cause::Unhealthy, reason))))
 }
 
-/// `TerminateInstanceInAutoScalingGroup`. A repeated request does not lower the desired capacity again.
+/// Validates `TerminateInstanceInAutoScalingGroup`. A repeated request does not lower the desired capacity again.
 pub fn terminate(
     request: &pb::TerminateInstanceInAutoScalingGroupRequest,
     view: &State,

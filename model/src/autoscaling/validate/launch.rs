@@ -1,4 +1,4 @@
-//! What a group launches and where: its launch template, its mixed instances policy and its zones.
+//! Validates a group's launch settings: its launch template, its mixed instances policy and its zones.
 
 use std::collections::BTreeSet;
 
@@ -17,16 +17,17 @@ use crate::ec2::validate::vpc::usage;
 use crate::ec2::view::zone::Zones;
 use crate::state::State;
 
-/// Overrides of a mixed instances policy. Source: EC2 Auto Scaling API, `LaunchTemplateOverrides`.
+/// The maximum number of overrides in a mixed instances policy. Source: EC2 Auto Scaling API,
+/// `LaunchTemplateOverrides`.
 const OVERRIDES: usize = 40;
-/// A zone becomes the value of an attribute. Source: ECS API, `Attribute`.
+/// The maximum length of a zone name, which must fit in an attribute value. Source: ECS API, `Attribute`.
 const ZONE_LENGTH: usize = 128;
 
 const ON_DEMAND_STRATEGIES: [&str; 2] = ["prioritized", "lowest-price"];
 const SPOT_STRATEGIES: [&str; 4] =
     ["lowest-price", "capacity-optimized", "capacity-optimized-prioritized", "price-capacity-optimized"];
 
-/// The template that a reference names by its id, its name or both.
+/// Returns the launch template that `reference` identifies by id, by name or by both.
 pub fn referenced_template<'a>(
     reference: &pb::LaunchTemplateSpecification,
     view: &'a State,
@@ -37,7 +38,7 @@ pub fn referenced_template<'a>(
     found.map(AsRef::as_ref).filter(|template: &&LaunchTemplate| name.is_empty() || template.name == name)
 }
 
-/// Replaces the group's template or its mixed instances policy. Parts that a policy omits stay as they are.
+/// Replaces the group's launch template or mixed instances policy. Parts that a new policy omits are left unchanged.
 pub(super) fn set_template(
     group: &mut Group,
     template: Option<&pb::LaunchTemplateSpecification>,
@@ -74,7 +75,7 @@ pub(super) fn set_template(
     Ok(())
 }
 
-/// Replaces the group's template or its mixed instances policy by a launch configuration.
+/// Replaces the group's launch template or mixed instances policy with a launch configuration.
 pub(super) fn set_configuration(
     group: &mut Group,
     request: &pb::UpdateAutoScalingGroupRequest,
@@ -99,7 +100,8 @@ pub(super) fn set_configuration(
     Ok(())
 }
 
-/// Sets the zones from `AvailabilityZones` or the subnets. Subnets that were made elsewhere do not name a zone.
+/// Sets the group's zones from `AvailabilityZones` or from its subnets. Subnets created outside Berth have no known
+/// zone.
 pub(super) fn set_zones(
     group: &mut Group,
     request: &pb::UpdateAutoScalingGroupRequest,
@@ -133,7 +135,7 @@ pub(super) fn set_zones(
     Ok(())
 }
 
-/// Rejects a group whose instance types exist in none of its zones.
+/// Rejects a group if its driver offers none of its instance types in any of its zones.
 pub(super) fn check_offered(
     group: &Group,
     resolved: &Resolved<'_>,
@@ -161,7 +163,7 @@ fn check_zone(zone: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A reference with the template's id, its name and a version.
+/// Resolves a launch template reference, and fills in the template's id, name and version.
 fn completed(
     reference: &pb::LaunchTemplateSpecification,
     view: &State,
@@ -239,7 +241,8 @@ fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiE
     Ok(())
 }
 
-/// It has no effect, but Terraform reads it back with AWS's defaults.
+/// Validates an `InstancesDistribution` and fills in AWS's defaults. It has no effect in Berth, but Terraform reads it
+/// back.
 fn distribution(
     given: pb::InstancesDistribution,
     current: pb::InstancesDistribution,

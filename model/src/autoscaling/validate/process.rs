@@ -1,4 +1,5 @@
-//! Suspending a group's processes, and enabling its metrics. An empty list means all of them.
+//! Validates requests that suspend or resume a group's scaling processes, and enable or disable its metrics. An empty
+//! list in a request means all processes or metrics.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// Source: EC2 Auto Scaling API, `SuspendProcesses`.
+/// The names of the scaling processes that can be suspended. Source: EC2 Auto Scaling API, `SuspendProcesses`.
 const PROCESSES: [&str; 9] = [
     "Launch",
     "Terminate",
@@ -24,7 +25,7 @@ const PROCESSES: [&str; 9] = [
     "ScheduledActions",
 ];
 
-/// Source: EC2 Auto Scaling API, `EnableMetricsCollection`.
+/// The names of the group metrics that can be enabled. Source: EC2 Auto Scaling API, `EnableMetricsCollection`.
 const METRICS: [&str; 20] = [
     "GroupMinSize",
     "GroupMaxSize",
@@ -49,14 +50,14 @@ const METRICS: [&str; 20] = [
 ];
 const GRANULARITY: &str = "1Minute";
 
-/// `SuspendProcesses`.
+/// Validates `SuspendProcesses`.
 pub fn suspend(request: &pb::SuspendProcessesRequest, view: &State) -> Accepted<()> {
     let mut group = changeable(request.auto_scaling_group_name(), view)?.clone();
     group.suspended.extend(selected("ScalingProcesses", &request.scaling_processes, &PROCESSES)?);
     Ok(((), put(group)))
 }
 
-/// `ResumeProcesses`.
+/// Validates `ResumeProcesses`.
 pub fn resume(request: &pb::ResumeProcessesRequest, view: &State) -> Accepted<()> {
     let mut group = changeable(request.auto_scaling_group_name(), view)?.clone();
     group.suspended =
@@ -64,7 +65,7 @@ pub fn resume(request: &pb::ResumeProcessesRequest, view: &State) -> Accepted<()
     Ok(((), put(group)))
 }
 
-/// `EnableMetricsCollection`.
+/// Validates `EnableMetricsCollection`.
 pub fn enable_metrics(request: &pb::EnableMetricsCollectionRequest, view: &State) -> Accepted<()> {
     let group = changeable(request.auto_scaling_group_name(), view)?;
     one_of("Granularity", request.granularity(), &[GRANULARITY])?;
@@ -72,7 +73,7 @@ pub fn enable_metrics(request: &pb::EnableMetricsCollectionRequest, view: &State
     Ok(((), put(with_metrics(group, metrics))))
 }
 
-/// `DisableMetricsCollection`.
+/// Validates `DisableMetricsCollection`.
 pub fn disable_metrics(request: &pb::DisableMetricsCollectionRequest, view: &State) -> Accepted<()> {
     let group = changeable(request.auto_scaling_group_name(), view)?;
     let metrics = &enabled(group) - &selected("Metrics", &request.metrics, &METRICS)?;

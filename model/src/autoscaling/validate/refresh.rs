@@ -1,4 +1,5 @@
-//! Starting and cancelling instance refreshes. The instances to replace are chosen at the start.
+//! Validates requests that start and cancel instance refreshes. The instances to replace are chosen when the refresh
+//! starts.
 
 use berth_proto::asg::v1 as pb;
 
@@ -13,11 +14,11 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// `MinHealthyPercentage` and `MaxHealthyPercentage`. Source: EC2 Auto Scaling API, `RefreshPreferences`.
+/// The default `MinHealthyPercentage` and `MaxHealthyPercentage`. Source: EC2 Auto Scaling API, `RefreshPreferences`.
 const DEFAULT_HEALTHY: (i32, i32) = (90, 100);
 const ROLLING: &str = "Rolling";
 
-/// `StartInstanceRefresh`. The subject is the id of the refresh.
+/// Validates `StartInstanceRefresh` and returns the id of the refresh.
 pub fn start(
     request: &pb::StartInstanceRefreshRequest,
     view: &State,
@@ -67,11 +68,12 @@ pub fn start(
         ended: None,
     });
     let start = autoscaling::Command::StartRefresh { group: old.name.clone(), refresh };
-    // Even an unchanged group is written, so that its generation guards the choice of instances.
+    // Write the group even if it is unchanged, so that its generation check rejects the refresh if the chosen instances
+    // are out of date.
     Ok((id, Command::Together(vec![put(group), start.into()])))
 }
 
-/// `CancelInstanceRefresh`. The subject is the id of the refresh.
+/// Validates `CancelInstanceRefresh` and returns the id of the refresh.
 pub fn cancel(request: &pb::CancelInstanceRefreshRequest, view: &State) -> Accepted<String> {
     let group = find(request.auto_scaling_group_name(), view)?.name.clone();
     let Some(id) = view.asg().active_refresh(&group).map(|refresh| refresh.id.clone()) else {
@@ -85,7 +87,7 @@ pub fn cancel(request: &pb::CancelInstanceRefreshRequest, view: &State) -> Accep
     ))
 }
 
-/// The preferences with their defaults.
+/// Validates the refresh preferences and fills in their defaults.
 fn completed(mut given: pb::RefreshPreferences, group: &Group) -> Result<pb::RefreshPreferences, ApiError> {
     let rejected = [
         ("CheckpointPercentages", given.checkpoint_percentages.iter().any(|percent| *percent != 100)),
@@ -114,7 +116,7 @@ fn completed(mut given: pb::RefreshPreferences, group: &Group) -> Result<pb::Ref
     Ok(given)
 }
 
-/// The active machines that the preferences do not skip, by id.
+/// Selects the machines to replace, ordered by id: the active machines that the preferences do not skip.
 fn to_replace<'a>(
     group: &'a Group,
     resolved: &Resolved<'_>,

@@ -1,4 +1,4 @@
-//! The requests about scaling policies and scheduled actions.
+//! Validates requests for the scaling policies and scheduled actions of Auto Scaling groups.
 
 use super::find;
 use crate::autoscaling::scaling::{Command, Scaling};
@@ -8,14 +8,14 @@ use crate::state::State;
 pub mod policy;
 pub mod schedule;
 
-/// Source: EC2 Auto Scaling API, `PolicyName` and `ScheduledActionName`.
+/// The maximum length of a policy or action name. Source: EC2 Auto Scaling API, `PolicyName` and `ScheduledActionName`.
 const NAME_LENGTH: usize = 255;
 
 fn logged(command: Command) -> crate::command::Command {
     crate::autoscaling::Command::Scaling(command).into()
 }
 
-/// A colon would make its ARN ambiguous.
+/// Validates the name of a policy or scheduled action. Colons are rejected because they would make its ARN ambiguous.
 fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     let is_allowed = |char: char| !char.is_control() && char != ':';
     if (1..=NAME_LENGTH).contains(&name.chars().count()) && name.chars().all(is_allowed) {
@@ -26,7 +26,7 @@ fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// What scales the named group, which must exist, or all groups.
+/// Returns the policies and scheduled actions of `group`, which must exist, or of all groups if `group` is empty.
 fn listed<'a>(
     group: &'a str,
     view: &'a State,
@@ -37,7 +37,7 @@ fn listed<'a>(
     Ok(view.asg().scaling.iter().filter(move |(name, _)| group.is_empty() || *name == group))
 }
 
-/// Orders a list by group and name.
+/// Returns the paging key that orders a list by group and then by name.
 fn page_key(group: &str, name: &str) -> String {
     format!("{group}\n{name}")
 }

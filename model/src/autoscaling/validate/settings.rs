@@ -1,4 +1,4 @@
-//! The settings of a group other than its sizes, zones, template and tags.
+//! Validates the settings of a group other than its sizes, zones, launch template and tags.
 
 use berth_proto::asg::v1 as pb;
 
@@ -8,10 +8,11 @@ use crate::autoscaling::group::Termination;
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
 
-/// Source: EC2 Auto Scaling API, `DefaultCooldown`.
+/// The default cooldown of a group. Source: EC2 Auto Scaling API, `DefaultCooldown`.
 pub(super) const DEFAULT_COOLDOWN_S: i32 = 300;
 
-/// One day to one year. Source: EC2 Auto Scaling user guide, maximum instance lifetime.
+/// The allowed range of `MaxInstanceLifetime`: one day to one year. Source: EC2 Auto Scaling user guide, maximum
+/// instance lifetime.
 const LIFETIMES_S: std::ops::RangeInclusive<u32> = 86_400..=31_536_000;
 /// The value that removes `DefaultInstanceWarmup` or an instance maintenance policy.
 const CLEAR: i32 = -1;
@@ -28,7 +29,7 @@ const TERMINATION_POLICIES: [(&str, Option<Termination>); 7] = [
     ("ClosestToNextInstanceHour", None),
 ];
 
-/// Applies the settings that the request has.
+/// Applies the settings that are present in the request to the group.
 pub(super) fn change(group: &mut Group, request: &pb::UpdateAutoScalingGroupRequest) -> Result<(), ApiError> {
     let mut spec = group.spec.to_owned_message();
     if let Some(grace) = request.health_check_grace_period {
@@ -51,7 +52,7 @@ pub(super) fn change(group: &mut Group, request: &pb::UpdateAutoScalingGroupRequ
     Ok(())
 }
 
-/// Reads the range of healthy instances of a refresh or a maintenance policy.
+/// Validates the minimum and maximum healthy percentages of an instance refresh or a maintenance policy.
 pub(super) fn healthy_range(min: i32, max: i32) -> Result<(u32, u32), ApiError> {
     let min = number("MinHealthyPercentage", min, 0..=100)?;
     Ok((min, number("MaxHealthyPercentage", max, 100..=min + 100)?))
@@ -120,7 +121,7 @@ fn change_choices(
     spec: &mut pb::AutoScalingGroup,
     request: &pb::UpdateAutoScalingGroupRequest,
 ) -> Result<(), ApiError> {
-    // Terraform clears a text with an empty one.
+    // Treat an empty string as unset, because that is how Terraform clears a field.
     let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     if let Some(types) = &request.health_check_type {
         let mut each = types.split_terminator(',');

@@ -1,4 +1,5 @@
-//! The tags of groups. Those that begin with `berth:` are settings, so a change of tags can change the driver.
+//! Validates requests for the tags of Auto Scaling groups. Tags that begin with `berth:` are settings, so changing tags
+//! can change a group's driver.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +16,20 @@ use crate::core::tag::TAGS_PER_RESOURCE;
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// `ResourceType` of every tag.
+/// The `ResourceType` of every Auto Scaling group tag.
 pub const RESOURCE_TYPE: &str = "auto-scaling-group";
 
-/// Source: EC2 Auto Scaling API, `Tag`. Unlike ECS, it allows all punctuation.
+/// The maximum lengths of a tag's key and value. Unlike in ECS, tags may contain any punctuation. Source: EC2 Auto
+/// Scaling API, `Tag`.
 const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
 
-/// `CreateOrUpdateTags`.
+/// Validates `CreateOrUpdateTags`.
 pub fn create(request: &pb::CreateOrUpdateTagsRequest, view: &State, drivers: &Drivers) -> Accepted<()> {
     change(&request.tags, view, drivers, |group, tags| set(group, tags.iter().copied()))
 }
 
-/// `DeleteTags`. A tag is deleted by its key, whatever its value.
+/// Validates `DeleteTags`. A tag is deleted by its key, regardless of its value.
 pub fn delete(request: &pb::DeleteTagsRequest, view: &State, drivers: &Drivers) -> Accepted<()> {
     change(&request.tags, view, drivers, |group, tags| {
         for tag in tags {
@@ -59,7 +61,8 @@ pub(super) fn set<'a>(
     Ok(())
 }
 
-/// Sets the group's tuning and driver from its tags. The driver stays unless its tag has changed.
+/// Sets the group's tuning and driver from its tags. The driver is left unchanged unless the `berth:driver` tag has
+/// changed.
 pub(super) fn interpret(group: &mut Group, view: &State, drivers: &Drivers) -> Result<(), ApiError> {
     let tags = group.tags.iter().map(|(key, tag)| (key.as_str(), tag.value.as_str()));
     group.tuning = Tuning::of(tags).map_err(ApiError::invalid)?;
@@ -82,7 +85,7 @@ fn named_driver(group: &Group) -> Option<&str> {
     group.tags.get(DRIVER_TAG).map(|tag| tag.value.as_str())
 }
 
-/// Changes all the groups that the tags name, or none.
+/// Applies a tag change atomically to all the groups that the tags name.
 fn change(
     tags: &[pb::Tag],
     view: &State,

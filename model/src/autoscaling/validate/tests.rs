@@ -1,4 +1,5 @@
-//! What depends on the drivers' configuration or on timing. `tests/api/clients/groups.py` covers the rest through boto3.
+//! Tests the request validation that depends on driver configuration or on timing. `tests/api/clients/groups.py` covers
+//! the rest through boto3.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::validate::tests::world::{World, verdict};
 
 const MACHINE: &str = "i-00000000000000001";
 
-/// The drivers `one` and `two` offer their shape in the zone `a`, and `far` in `z`.
+/// Returns three drivers: `one` and `two` offer their shape in zone `a`, and `far` offers its shape in zone `z`.
 fn drivers() -> Drivers {
     let driver = |(name, zone): (&str, &str)| {
         let shape = Shape {
@@ -32,7 +33,7 @@ fn drivers() -> Drivers {
     [("one", "a"), ("two", "a"), ("far", "z")].into_iter().map(driver).collect()
 }
 
-/// The empty group `web` of the driver `one`.
+/// Creates a state with an empty group `web` that uses the driver `one`.
 fn world() -> World {
     let mut world = World::new();
     let group = Group {

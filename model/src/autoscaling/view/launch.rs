@@ -1,4 +1,4 @@
-//! What a group's new machines are launched with: its template, mapped to its driver's shapes and images.
+//! Resolves a group's launch template to its driver's shapes and images, for launching new machines.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use crate::state::State;
 
 pub use crate::ec2::image::id as image_id;
 
-/// See the module.
+/// A group's launch template, resolved to the shapes and image of its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved<'a> {
-    /// The template's id and the version's number.
+    /// The launch template's id and version number.
     pub template: Option<(String, u32)>,
-    /// `ECS_CLUSTER` in the user data.
+    /// The cluster named by `ECS_CLUSTER` in the user data.
     pub cluster: Option<ClusterName>,
-    /// Never empty. No shape occurs twice.
+    /// The shapes that the group may launch. Never empty, and no shape occurs twice.
     pub offers: Vec<Offer<'a>>,
     /// The AMI id.
     pub image_id: String,
-    /// The driver's image for it. Empty if the driver has no images.
+    /// The name of the driver's image for `image_id`. Empty if the driver has no images.
     pub image: String,
-    /// `ECS_INSTANCE_ATTRIBUTES` in the user data.
+    /// The attributes from `ECS_INSTANCE_ATTRIBUTES` in the user data.
     pub attributes: Attributes,
     /// The template's instance tags.
     pub tags: BTreeMap<String, String>,
@@ -36,15 +36,16 @@ pub struct Resolved<'a> {
 /// A shape that a group may launch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Offer<'a> {
-    /// As the template or the group names it.
+    /// The instance type, as named in the launch template or the group.
     pub instance_type: String,
-    /// The driver's shape for it.
+    /// The driver's shape for `instance_type`.
     pub shape: &'a Shape,
 }
 
-/// What a group launches now. The error is a sentence for the caller.
+/// Resolves a group's current launch settings against its driver. The error is a user-facing message.
 ///
-/// An instance type without a shape is left out while another has one, because a driver may stop offering a shape.
+/// An instance type without a shape is skipped as long as another type has one, because a driver may stop offering a
+/// shape.
 pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<Resolved<'a>, String> {
     let driver = select(drivers, Some(&group.driver))?;
     if driver.shapes.is_empty() {
@@ -71,7 +72,8 @@ pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<
     })
 }
 
-/// Rejects an instance type that a request adds to a group and that is probably misspelled, which [`resolve`] would skip.
+/// Rejects a newly added instance type that is neither an EC2 type nor known to the driver. It is probably misspelled,
+/// and [`resolve`] would silently skip it.
 pub fn check_new_types(group: &Group, view: &State, drivers: &Drivers) -> Result<(), String> {
     let driver = select(drivers, Some(&group.driver))?;
     let stored = view.asg().group(&group.name).map(|stored| &*stored.instance_types).unwrap_or_default();
@@ -81,14 +83,15 @@ pub fn check_new_types(group: &Group, view: &State, drivers: &Drivers) -> Result
         .try_for_each(|name| shape_of(name, driver).map(drop))
 }
 
-/// The decoded user data of a template version. `None` if the version was deleted, and empty if it has none.
+/// Returns the decoded user data of a launch template version: `None` if the version was deleted, and empty if it has
+/// no user data.
 pub fn user_data(view: &State, (id, number): &(String, u32)) -> Option<Vec<u8>> {
     let version = view.launch_templates().by_id(id)?.versions.get(number)?;
     crate::ec2::user_data::decode(version.data.user_data())
 }
 
-/// The shape for an instance type: the one that the driver maps it to, the one with that name, or the smallest that is at
-/// least as large as the EC2 type. The error is a sentence for the caller.
+/// Returns the driver's shape for an instance type: the shape that the driver maps it to, the shape with that name, or
+/// the smallest shape that is at least as large as the EC2 type. The error is a user-facing message.
 pub fn shape_of<'a>(name: &str, driver: &'a Driver) -> Result<&'a Shape, String> {
     let mapped = driver.instance_types.get(name).map(String::as_str);
     let named = driver.shapes.iter().find(|shape| shape.name == mapped.unwrap_or(name));
@@ -166,7 +169,7 @@ fn meets(shape: &Shape, requirements: &pb::InstanceRequirements) -> bool {
         && is_within(&requirements.accelerator_count, shape.gpus, 1)
 }
 
-/// The AMI id and the driver's image for an `ImageId`, which may also be an image's name.
+/// Resolves an `ImageId`, which may also be an image name, to an AMI id and the name of the driver's image.
 fn image(given: Option<&str>, driver: &Driver) -> Result<(String, String), String> {
     let default = driver.images.first().cloned().unwrap_or_default();
     let Some(given) = given else { return Ok((image_id(&driver.name, &default), default)) };

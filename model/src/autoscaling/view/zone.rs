@@ -1,4 +1,4 @@
-//! The zones in which a group launches machines.
+//! The availability zones in which an Auto Scaling group launches machines.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,11 @@ use crate::ec2::zone::{letter, position};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::State;
 
-/// Zones of one group.
+/// The maximum number of zones in an Auto Scaling group.
 pub(crate) const ZONES: usize = 50;
 
-/// The zones of the driver's shapes, or else those of the hosts, or else the region's first.
+/// Returns a group's default zones: the zones of its driver's shapes, or else the zones of the hosts, or else the
+/// region's first zone.
 pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
     let shapes = drivers.get(&group.driver).into_iter().flat_map(|driver| &driver.shapes);
     let mut zones: BTreeSet<&str> = shapes.flat_map(|shape| &shape.zones).map(String::as_str).collect();
@@ -25,10 +26,10 @@ pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<St
     zones.into_iter().take(ZONES).map(str::to_owned).collect()
 }
 
-/// The zones of a group as hosts call them.
+/// Translates a group's zones into the zone names that hosts use.
 ///
-/// `us-east-1b` means the region's second zone. If there is none, or the driver lacks one of the group's zones, the letters
-/// go round the zones that can be had.
+/// `us-east-1b` means the region's second zone. If that zone does not exist, or the driver does not offer one of the
+/// group's zones, the letters are mapped round-robin onto the available zones.
 pub(crate) fn of_machines(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
     let region = &view.scope().region;
     if group.zones.iter().all(|zone| letter(zone, region).is_none()) {
@@ -40,7 +41,8 @@ pub(crate) fn of_machines(group: &Group, view: &State, drivers: &Drivers) -> Vec
     let named = |zone: &str| zones.letters().zone(letter(zone, region)?);
     let is_offered = |zone: &str| offered.is_empty() || offered.contains(zone);
     let follows_letters = group.zones.iter().filter_map(|zone| named(zone)).all(is_offered);
-    // Without these, a driver that has no zones launches in one that is called as in the group.
+    // The fallback for a driver that offers no zones. If this list is empty too, the group's zone names are used
+    // unchanged.
     let others = zones.letters().iter().map(|(_, zone)| zone).filter(|zone| letter(zone, region).is_none());
     let round: Vec<&str> =
         if offered.is_empty() { others.collect() } else { offered.iter().copied().collect() };

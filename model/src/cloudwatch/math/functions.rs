@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Expression, Mistake, Named, Scope, Series, Value, series_of};
 use crate::core::time::Timestamp;
 
-/// Computes a function of these arguments.
+/// Evaluates the metric math function `name` with these arguments.
 pub(super) fn call(name: &str, arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake> {
     match (name, arguments) {
         ("SEARCH", [Expression::Text(what), Expression::Text(statistic), rest @ ..]) => {
@@ -74,7 +74,7 @@ fn place(number: f64) -> usize {
     number.clamp(0.0, 1e6) as usize
 }
 
-/// All metrics of a request, or those whose ids have a text in them.
+/// Implements `METRICS`: returns all metrics of the request, or the metrics whose ids contain the given string.
 fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake> {
     let part = match arguments {
         [] => "",
@@ -86,7 +86,7 @@ fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake
     Ok(Value::List(ids.filter_map(|id| scope.known.get(id).cloned()).flat_map(series_of).collect()))
 }
 
-/// Whether the result of a function at one time depends only on its argument at that time.
+/// Returns whether a function's result at a timestamp depends only on its argument at that timestamp.
 fn is_pointwise(name: &str, argument: &Value) -> bool {
     match name {
         "ABS" | "CEIL" | "FLOOR" | "LOG" | "LOG10" | "PERIOD" | "METRIC_COUNT" | "TIME_SERIES" => true,
@@ -95,7 +95,7 @@ fn is_pointwise(name: &str, argument: &Value) -> bool {
     }
 }
 
-/// Functions of one value.
+/// Evaluates a function that takes a single argument.
 fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake> {
     if !is_pointwise(name, &value) {
         scope.needs_whole_range.set(true);
@@ -184,14 +184,14 @@ fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), Mistake> {
     Ok(scope.budget.require(usize::try_from(points).unwrap_or(usize::MAX).saturating_mul(count))?)
 }
 
-/// Every time at which there can be a figure.
+/// Returns the start of every period in the time range.
 fn times(scope: &Scope<'_>) -> impl Iterator<Item = Timestamp> {
     let (from, until) = scope.range;
     let period = scope.period.max(Duration::from_secs(1));
     std::iter::successors(Some(from), move |at| Some(at.plus(period))).take_while(move |at| *at < until)
 }
 
-/// What lies between each figure and the one before.
+/// Maps each data point to `compute` of its differences in value and time from the previous data point.
 fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Series {
     let pairs = series.iter().zip(series.iter().skip(1));
     pairs
@@ -199,7 +199,7 @@ fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Ser
         .collect()
 }
 
-/// One series of several, time by time. A figure that is missing counts where all are counted.
+/// Aggregates several series into one, timestamp by timestamp. Missing data points are skipped.
 fn across(name: &str, list: &[Named]) -> Series {
     let mut by_time: BTreeMap<Timestamp, Vec<f64>> = BTreeMap::new();
     for (at, value) in list.iter().flat_map(|named| &named.series) {
@@ -211,7 +211,7 @@ fn across(name: &str, list: &[Named]) -> Series {
         .collect()
 }
 
-/// One figure of several; none of none.
+/// Reduces values to one with the aggregate function `name`. Returns `None` if there are no values.
 fn aggregate(name: &str, figures: &mut dyn Iterator<Item = f64>) -> Option<f64> {
     let figures: Vec<f64> = figures.collect();
     let count = f64::from(u32::try_from(figures.len()).ok().filter(|count| *count > 0)?);
@@ -225,10 +225,10 @@ fn aggregate(name: &str, figures: &mut dyn Iterator<Item = f64>) -> Option<f64> 
     })
 }
 
-/// Puts figures where there are none.
+/// Implements `FILL`: fills the gaps in time series.
 fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mistake> {
     let word = if let Expression::Name(word) = with { word.as_str() } else { "" };
-    // Evaluated once; an error in it only matters where there is a gap.
+    // The fill value is evaluated once. An error in it is only returned if there is a gap to fill.
     let constant = (!matches!(word, "REPEAT" | "LINEAR")).then(|| number(with, scope));
     if constant.is_none() {
         scope.needs_whole_range.set(true);
@@ -269,7 +269,8 @@ fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mi
     })
 }
 
-/// At each time one value or the other. Without another there is none where the condition does not hold.
+/// Implements `IF`: chooses `yes` or `no` at each timestamp. Without `no`, there is no data point where the condition
+/// is false.
 fn choose(condition: &Value, yes: &Value, no: Option<&Value>) -> Result<Value, Mistake> {
     if let Value::Number(condition) = condition {
         let empty = Value::Series(Named::default());

@@ -1,30 +1,31 @@
-//! From a text to an expression.
+//! The parser of metric math expressions.
 
-/// How deep an expression may go.
+/// The maximum nesting depth of an expression.
 const DEPTH: usize = 32;
-/// The API accepts 2,048 characters. Earlier versions stored longer expressions, which keep working up to this length.
+/// The maximum length of a stored expression. The API accepts only 2,048 characters, but earlier versions stored longer
+/// expressions, which keep working up to this length.
 const STORED_LENGTH: usize = 8_192;
 
-/// A text as a tree.
+/// The syntax tree of a metric math expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expression {
-    /// A number.
     Number(f64),
-    /// A text in quotes.
+    /// A quoted string.
     Text(String),
     /// The id of another query.
     Name(String),
-    /// `[m1, m2]`.
+    /// An array, such as `[m1, m2]`.
     List(Vec<Expression>),
-    /// A sign before it.
+    /// A negation.
     Minus(Box<Expression>),
-    /// Operands of equal precedence, applied from left to right. A list, so that a long sum does not deepen the tree.
+    /// Operands joined by operators of equal precedence, applied from left to right. They are stored as a list, so that
+    /// a long sum does not deepen the tree.
     Chain(Box<Expression>, Vec<(Operator, Expression)>),
-    /// A function with its arguments.
+    /// A function call: the name and the arguments.
     Call(String, Vec<Expression>),
 }
 
-/// What is between two parts.
+/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
     /// `+`
@@ -55,21 +56,20 @@ pub enum Operator {
     Or,
 }
 
-/// A text is no expression.
+/// An error in parsing a metric math expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoExpression {
-    /// A syntax error, with the text that follows it.
+    /// A syntax error, with the input that starts at the error.
     #[error("Error in expression at {0:?}")]
     Syntax(String),
     /// Too many nested parentheses, signs or functions.
     #[error("Error in expression: it is nested more than {DEPTH} levels deep")]
     TooDeep,
-    /// Too many characters.
     #[error("Error in expression: it has {0} characters, and the limit is 2048")]
     TooLong(usize),
 }
 
-/// From what binds least to what binds most.
+/// The binary operators by precedence, lowest first.
 const LEVELS: [&[(&str, Operator)]; 6] = [
     &[("||", Operator::Or), ("OR", Operator::Or)],
     &[("&&", Operator::And), ("AND", Operator::And)],
@@ -94,7 +94,7 @@ struct Parser<'a> {
 // === impl Operator ===
 
 impl Operator {
-    /// The figure of two; none of a division by 0.
+    /// Applies the operator. Returns `None` if the result is not finite, as in a division by 0.
     pub(super) fn apply(self, one: f64, other: f64) -> Option<f64> {
         let truth = |is_it: bool| Some(f64::from(u8::from(is_it)));
         let result = match self {
@@ -121,7 +121,7 @@ impl Operator {
 // === impl Expression ===
 
 impl Expression {
-    /// Reads a text.
+    /// Parses a metric math expression.
     pub fn parse(text: &str) -> Result<Self, NoExpression> {
         let length = text.chars().count();
         if length > STORED_LENGTH {
@@ -132,14 +132,14 @@ impl Expression {
         if parser.rest.trim().is_empty() { Ok(expression) } else { parser.wrong() }
     }
 
-    /// The names that it refers to, with repetitions.
+    /// Returns the query ids that the expression refers to, including duplicates.
     pub fn names(&self) -> Vec<&str> {
         let (mut names, mut open) = (Vec::new(), vec![self]);
         while let Some(expression) = open.pop() {
             match expression {
                 Self::Number(_) | Self::Text(_) => {}
                 Self::Name(name) => names.push(name.as_str()),
-                // The second and third arguments are keywords, in any case.
+                // The second and third arguments of `SORT` are case-insensitive keywords, not query ids.
                 Self::Call(name, items) if name == "SORT" => {
                     open.extend(items.first().into_iter().chain(items.get(3)))
                 }
@@ -162,7 +162,7 @@ impl<'a> Parser<'a> {
         Err(NoExpression::Syntax(self.rest.trim().chars().take(40).collect()))
     }
 
-    /// Takes a sign or a word, if it is next.
+    /// Consumes the symbol or keyword `sign` if it comes next, and returns whether it did.
     fn take(&mut self, sign: &str) -> bool {
         let Some(after) = self.rest.trim_start().strip_prefix(sign) else { return false };
         let is_word = sign.starts_with(char::is_alphabetic);
@@ -236,7 +236,7 @@ impl<'a> Parser<'a> {
         word
     }
 
-    /// Parts with commas between them, until the sign that ends them.
+    /// Parses comma-separated expressions up to the closing symbol `end`.
     fn items(&mut self, end: &str) -> Result<Vec<Expression>, NoExpression> {
         let mut items = Vec::new();
         while !self.take(end) {

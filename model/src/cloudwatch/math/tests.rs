@@ -1,4 +1,4 @@
-//! Expressions as dashboards have them.
+//! Tests of metric math, with expressions that are typical of dashboards.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn compute(text: &str) -> Result<Value, String> {
     expression.value(&scope).map_err(|error| error.to_string())
 }
 
-/// The figures at the minutes 0 to 3; `NaN` stands for none.
+/// Evaluates an expression and returns its values at minutes 0 to 3, with `-` for a missing data point.
 fn figures(text: &str) -> Vec<String> {
     match compute(text).unwrap_or_else(|error| panic!("{text}: {error}")) {
         Value::Series(named) => (0..4)

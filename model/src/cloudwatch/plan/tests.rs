@@ -1,4 +1,4 @@
-//! Alarms by their figures, and steps that follow.
+//! Tests of alarm evaluation and alarm actions, including step scaling.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::fixture::{Machine, START, definition, service, service_key};
 
-/// The same figure in every minute.
+/// A metric source with the same value in every minute, or no data if the value is NaN.
 struct Always(f64);
 
 impl Source for Always {
@@ -137,7 +137,7 @@ fn an_alarm_has_a_service_go_a_step_at_a_time() {
     settle(&mut machine, 60.0);
     assert_eq!(count(&machine), 8, "it is still too long");
 
-    // Nothing follows while the alarm is muted, or its actions are off, and then it goes on.
+    // The service does not scale while the alarm is muted or its actions are disabled. Scaling resumes afterwards.
     let rule = MuteRule {
         name: "work".into(),
         description: String::new(),
@@ -169,11 +169,13 @@ fn an_alarm_has_a_service_go_a_step_at_a_time() {
     assert_eq!(count(&machine), 10, "it rings on");
 }
 
-/// The rows of the guide: the alarm rings at the second minute, the other has two minutes to come, and three after it left.
+/// The examples in the CloudWatch user guide: the alarm fires at minute 2, and its suppressor has a wait period of two
+/// minutes and an extension period of three.
 #[test]
 fn actions_wait_for_the_alarm_that_keeps_them_back() {
     const ACTION: &str = "arn:aws:sns:us-east-1:000000000000:people";
-    // When the other changes, when the alarm is well again, and when the first action is over.
+    // Columns: the minutes at which the suppressor toggles, the minute at which the alarm returns to OK, and the
+    // expected minute of the first action.
     let rows: [(&[u64], Option<u64>, Option<u64>); 5] = [
         (&[], None, Some(4)),
         (&[3], None, None),
@@ -287,7 +289,7 @@ fn a_panic_affects_one_alarm_until_it_can_be_evaluated_again() {
 fn a_long_chain_of_composite_alarms_is_walked_once() {
     let mut machine = Machine::new();
     machine.must(alarm("0", Subject::Alarms("TRUE".to_owned()), None));
-    // There are 2^150 paths from the last to the first.
+    // There are 2^150 paths from the last alarm to the first.
     for below in 0..150 {
         let rule = format!("ALARM({below}) AND NOT OK({below})");
         machine.must(alarm(&(below + 1).to_string(), Subject::Alarms(rule), None));

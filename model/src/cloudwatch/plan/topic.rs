@@ -11,12 +11,13 @@ use crate::sns::message::Message;
 use crate::sns::view::{ALARMS, check_service, fan_out, topic};
 use crate::state::State;
 
-/// Whether an action is the ARN of a topic.
+/// Returns whether an alarm action is the ARN of an SNS topic.
 pub(super) fn is_topic(action: &str) -> bool {
     action.starts_with("arn:") && action.split(':').nth(2) == Some("sns")
 }
 
-/// Publishes the alarm's state unless that is done. The message and its record are one log entry.
+/// Returns the command that publishes the alarm's state to the topic, unless the action has already run. One Raft log
+/// entry publishes the message and marks the action as done.
 pub(super) fn notify(
     alarm: &Alarm,
     action: &String,
@@ -42,7 +43,7 @@ pub(super) fn notify(
     })
 }
 
-/// Source: CloudWatch user guide, "Amazon SNS notification schema".
+/// Builds the SNS message for an alarm's state. Source: CloudWatch user guide, "Amazon SNS notification schema".
 fn message(alarm: &Alarm, since: Timestamp, view: &State, now: Timestamp, ids: &mut Ids) -> Message {
     let (scope, spec, state) = (view.scope(), &alarm.spec, alarm.standing.state.as_str());
     let previous =

@@ -1,4 +1,4 @@
-//! What makes and changes alarms.
+//! Validates the requests that create, update and delete alarms.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Source: CloudWatch API, `AlarmName`, `AlarmDescription`, `AlarmActions`, `MetricDataQueries`, `AlarmRule`, `StateReason`.
+/// Limits on the fields of an alarm. Source: CloudWatch API, `AlarmName`, `AlarmDescription`, `AlarmActions`,
+/// `MetricDataQueries`, `AlarmRule`, `StateReason`.
 const NAME_LENGTH: usize = 255;
 const DESCRIPTION_LENGTH: usize = 1_024;
 const ACTIONS: usize = 5;
@@ -32,12 +33,13 @@ const QUERIES: usize = 10;
 const RULE_LENGTH: usize = 10_240;
 const CHILDREN: usize = 100;
 const REASON_LENGTH: usize = 1_023;
-/// Alarms of one call.
+/// The maximum number of alarm names in one request.
 const NAMES: usize = 100;
-/// Seconds that an alarm may look back, and those that one with long periods may.
+/// One day in seconds: the longest time span that an alarm may evaluate. With periods of an hour or more, the limit is
+/// seven days.
 const DAY_S: i64 = 86_400;
 
-/// PutMetricAlarm. One of that name is replaced as a whole, and stays in its state.
+/// Validates PutMetricAlarm. An existing alarm of the same name is replaced completely, but stays in its state.
 pub fn put(request: &pb::PutMetricAlarmRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     let spec = pb::MetricAlarm {
         alarm_name: request.alarm_name.clone(),
@@ -66,7 +68,7 @@ pub fn put(request: &pb::PutMetricAlarmRequest, view: &State, admission: &mut Ad
     accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
 }
 
-/// PutCompositeAlarm.
+/// Validates PutCompositeAlarm.
 pub fn put_composite(
     request: &pb::PutCompositeAlarmRequest,
     view: &State,
@@ -103,7 +105,7 @@ pub fn put_composite(
     accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
 }
 
-/// The alarm that keeps the actions back, which needs both of its times.
+/// Validates the request's suppressor alarm, which requires both a wait period and an extension period.
 fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Option<Suppressor>, ApiError> {
     let time = |name: &str, given: Option<i32>| {
         let time = given.map(|given| u64::try_from(given).map(Duration::from_secs));
@@ -159,7 +161,7 @@ fn accept(
     if known.is_some_and(|known| known.is_composite() != matches!(subject, Subject::Alarms(_))) {
         return Err(invalid(format!("An alarm {name} of another type already exists.")));
     }
-    // Those of an alarm that is there are changed by themselves.
+    // The request's tags are ignored for an existing alarm. Only TagResource and UntagResource change them.
     let tags = match known {
         Some(known) => known.tags.clone(),
         None => tags(given)?,
@@ -241,7 +243,7 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         .threshold
         .filter(|threshold| threshold.is_finite())
         .ok_or_else(|| super::missing("Threshold"))?;
-    // There is one data point a minute, so shorter periods become the minutes that they span.
+    // Metrics have one data point per minute, so counts of shorter periods are converted to the minutes that they span.
     let per_minute = (60 / period_s.unsigned_abs()).max(1);
     let need = Need { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
     Ok(Watch { of, period, need, threshold, comparison, missing })
@@ -296,7 +298,7 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError>
     Ok((Figures::Math(queries), seconds))
 }
 
-/// DeleteAlarms. Names that no alarm has are passed over.
+/// Validates DeleteAlarms. Unknown alarm names are ignored.
 pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Option<Command>), ApiError> {
     let found = found(&request.alarm_names, view)?;
     if found.iter().filter(|alarm| alarm.is_composite()).count() > 1 {
@@ -323,7 +325,7 @@ fn found<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiErr
     Ok(names.iter().filter_map(|name| view.cloudwatch().alarm(name)).collect())
 }
 
-/// EnableAlarmActions and DisableAlarmActions.
+/// Validates EnableAlarmActions and DisableAlarmActions.
 pub fn enable(names: &[String], is_enabled: bool, view: &State) -> Result<((), Option<Command>), ApiError> {
     let changed = found(names, view)?.into_iter().filter(|alarm| alarm.is_enabled != is_enabled);
     let commands: Vec<Command> =
@@ -335,7 +337,7 @@ fn next_of(alarm: &Alarm) -> Alarm {
     Alarm { generation: alarm.generation + 1, ..alarm.clone() }
 }
 
-/// SetAlarmState. The next look at its figures has the last word.
+/// Validates SetAlarmState. The alarm's next evaluation overrides the state.
 pub fn set_state(
     request: &pb::SetAlarmStateRequest,
     view: &State,
@@ -372,7 +374,7 @@ fn no_alarm(name: &str) -> ApiError {
     ApiError::new(Exception::AlarmNotFound, format!("There is no alarm {name}."))
 }
 
-/// TagResource and UntagResource.
+/// Validates TagResource and UntagResource.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let known = tagged(arn, view)?;
     let changed = tag::update(known.tags(), tags(put)?, remove, |_| {
@@ -386,7 +388,7 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
     Ok(((), command))
 }
 
-/// ListTagsForResource. As on AWS, an alarm that does not exist has no tags.
+/// Implements ListTagsForResource. As on AWS, an alarm that does not exist has no tags.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
@@ -397,7 +399,7 @@ pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     }
 }
 
-/// What can have tags.
+/// A CloudWatch resource that can have tags.
 enum Tagged<'a> {
     Alarm(&'a Alarm),
     Mute(&'a MuteRule),

@@ -1,4 +1,4 @@
-//! Requests about dashboards.
+//! Validates dashboard requests.
 
 use berth_proto::cloudwatch::v1 as pb;
 use serde_json::Value;
@@ -13,11 +13,11 @@ use crate::core::page::Order;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Source: CloudWatch API, `PutDashboard.DashboardName` and `DeleteDashboards`.
+/// Limits on dashboard requests. Source: CloudWatch API, `PutDashboard.DashboardName` and `DeleteDashboards`.
 const NAME_LENGTH: usize = 255;
 const DELETED_AT_ONCE: usize = 100;
 
-/// PutDashboard. The tags of an existing dashboard stay as they are.
+/// Validates PutDashboard. The tags of an existing dashboard are not changed.
 pub fn put(request: &pb::PutDashboardRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     let (name, body) = (request.dashboard_name(), request.dashboard_body());
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
@@ -46,7 +46,7 @@ pub fn put(request: &pb::PutDashboardRequest, view: &State, admission: &mut Admi
     Ok(((), store(Dashboard { name, body, updated_at: admission.now, tags, generation })))
 }
 
-/// GetDashboard.
+/// Implements GetDashboard.
 pub fn get(name: &str, view: &State) -> Result<pb::GetDashboardResponse, ApiError> {
     let found = view.cloudwatch().dashboard(name);
     let found = found.ok_or_else(|| {
@@ -59,7 +59,7 @@ pub fn get(name: &str, view: &State) -> Result<pb::GetDashboardResponse, ApiErro
     })
 }
 
-/// ListDashboards.
+/// Implements ListDashboards.
 pub fn list(request: &pb::ListDashboardsRequest, view: &State) -> Listed<pb::DashboardEntry> {
     let found =
         view.cloudwatch().dashboards().filter(|one| one.name.starts_with(request.dashboard_name_prefix()));
@@ -73,7 +73,7 @@ pub fn list(request: &pb::ListDashboardsRequest, view: &State) -> Listed<pb::Das
     Ok(bounds.cut(entries, Order::Ascending, |entry| entry.dashboard_name().to_owned()))
 }
 
-/// DeleteDashboards. Names of dashboards that do not exist are ignored.
+/// Validates DeleteDashboards. Unknown dashboard names are ignored.
 pub fn delete(names: &[String]) -> Accepted<()> {
     if names.is_empty() {
         return Err(missing("DashboardNames"));
@@ -84,7 +84,7 @@ pub fn delete(names: &[String]) -> Accepted<()> {
     Ok(((), Command::Cloudwatch(Box::new(Change::DeleteDashboards(names.to_vec())))))
 }
 
-/// Stores the generation after this one.
+/// Returns the command that stores `dashboard` with its generation incremented.
 pub(super) fn store(dashboard: Dashboard) -> Command {
     let next = Dashboard { generation: dashboard.generation + 1, ..dashboard };
     Command::Cloudwatch(Box::new(Change::PutDashboard(Box::new(next))))

@@ -1,4 +1,4 @@
-//! Alarms as they are shown, those included that stand for policies of services that scale by themselves.
+//! Describes alarms, including the synthetic alarms that represent the target tracking policies of services.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
 
-/// How long it is told what became of alarms. Source: CloudWatch API, DescribeAlarmHistory.
+/// The maximum age of the alarm history entries that are returned. Source: CloudWatch API, DescribeAlarmHistory.
 const MEMORY: Duration = Duration::from_secs(14 * 24 * 3_600);
 
-/// DescribeAlarms.
+/// Implements DescribeAlarms.
 pub fn alarms(
     request: &pb::DescribeAlarmsRequest,
     view: &State,
@@ -27,7 +27,7 @@ pub fn alarms(
     now: Timestamp,
 ) -> Result<pb::DescribeAlarmsResponse, ApiError> {
     let kinds = &request.alarm_types;
-    // Composite alarms are shown to whom asks for them.
+    // Composite alarms are only returned if `AlarmTypes` requests them.
     let is_of_kind = |alarm: &Alarm| {
         let kind = if alarm.is_composite() { "CompositeAlarm" } else { "MetricAlarm" };
         if kinds.is_empty() { !alarm.is_composite() } else { kinds.iter().any(|wanted| wanted == kind) }
@@ -67,7 +67,8 @@ pub fn alarms(
     Ok(response)
 }
 
-/// The names of those that an alarm looks at, or that look at it, where only those are asked for.
+/// Returns the alarm names that `ChildrenOfAlarmName` or `ParentsOfAlarmName` selects, or `None` if the request has
+/// neither.
 fn family(request: &pb::DescribeAlarmsRequest, view: &State) -> Result<Option<Vec<String>>, ApiError> {
     let children = |alarm: &Alarm| match &alarm.subject {
         Subject::Alarms(text) => {
@@ -88,7 +89,7 @@ fn family(request: &pb::DescribeAlarmsRequest, view: &State) -> Result<Option<Ve
     }
 }
 
-/// DescribeAlarmsForMetric.
+/// Implements DescribeAlarmsForMetric.
 pub fn for_metric(
     request: &pb::DescribeAlarmsForMetricRequest,
     view: &State,
@@ -119,7 +120,8 @@ fn all(view: &State, source: &dyn Source, now: Timestamp) -> Vec<Alarm> {
         .collect()
 }
 
-/// The alarms that tools expect to see beside a policy which keeps a metric near a value. Nothing waits for them.
+/// Returns the synthetic alarms that tools expect for each target tracking policy of `target`. Scaling does not depend
+/// on these alarms.
 fn standing_for(target: &Target, view: &State, source: &dyn Source, now: Timestamp) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     for (name, policy) in &target.policies {
@@ -262,7 +264,7 @@ fn some(text: &str) -> Option<String> {
     Some(text.to_owned()).filter(|text| !text.is_empty())
 }
 
-/// DescribeAlarmHistory.
+/// Implements DescribeAlarmHistory.
 pub fn history(
     request: &pb::DescribeAlarmHistoryRequest,
     view: &State,
@@ -289,7 +291,7 @@ pub fn history(
             && until.is_none_or(|until| item.at <= until)
     };
     let all = view.cloudwatch().history();
-    // What was written at the same moment keeps its order.
+    // Number the entries, so that entries with the same timestamp stay in order.
     let numbered = all.enumerate().filter(|(_, item)| is_asked(item));
     let key = |(number, item): &(usize, &HistoryItem)| {
         format!("{:020} {:08}", item.at.unix_ms(), 99_999_999 - number)

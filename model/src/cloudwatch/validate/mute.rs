@@ -1,4 +1,4 @@
-//! Rules that mute alarms.
+//! Validates the requests for alarm mute rules.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::core::time::Timestamp;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Source: CloudWatch API, `PutAlarmMuteRule`.
+/// Limits on a mute rule. Source: CloudWatch API, `PutAlarmMuteRule`.
 const NAME_LENGTH: usize = 255;
 const DESCRIPTION_LENGTH: usize = 1_024;
 const ALARMS_OF_A_RULE: usize = 100;
 const LONGEST: Duration = Duration::from_secs(15 * 24 * 3_600);
 
-/// PutAlarmMuteRule.
+/// Validates PutAlarmMuteRule.
 pub fn put(request: &pb::PutAlarmMuteRuleRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     let name = request.name().to_owned();
     if name.is_empty() || name.chars().count() > NAME_LENGTH || name.chars().any(char::is_control) {
@@ -68,7 +68,7 @@ pub fn put(request: &pb::PutAlarmMuteRuleRequest, view: &State, admission: &mut 
         start,
         end,
         updated_at: admission.now,
-        // Those of a rule that is there are changed by themselves.
+        // The request's tags are ignored for an existing rule. Only TagResource and UntagResource change them.
         tags: known.map_or_else(|| tags(&request.tags), |known| Ok(known.tags.clone()))?,
     };
     Ok(((), put_rule(rule)))
@@ -78,13 +78,13 @@ pub(super) fn put_rule(rule: MuteRule) -> Command {
     Command::Cloudwatch(Box::new(Change::PutMute(Box::new(rule))))
 }
 
-/// DeleteAlarmMuteRule. One that is not there is as good as deleted.
+/// Validates DeleteAlarmMuteRule. Deleting a rule that does not exist succeeds.
 pub fn delete(name: &str, view: &State) -> Option<Command> {
     let is_known = view.cloudwatch().mutes().any(|rule| rule.name == name);
     is_known.then(|| Command::Cloudwatch(Box::new(Change::DeleteMute(name.to_owned()))))
 }
 
-/// GetAlarmMuteRule.
+/// Implements GetAlarmMuteRule.
 pub fn get(name: &str, view: &State, now: Timestamp) -> Result<pb::GetAlarmMuteRuleResponse, ApiError> {
     let rule = view.cloudwatch().mutes().find(|rule| rule.name == name).ok_or_else(|| {
         ApiError::new(Exception::ResourceNotFound, format!("There is no alarm mute rule {name}."))
@@ -109,7 +109,7 @@ pub fn get(name: &str, view: &State, now: Timestamp) -> Result<pb::GetAlarmMuteR
     })
 }
 
-/// ListAlarmMuteRules.
+/// Implements ListAlarmMuteRules.
 pub fn list(
     request: &pb::ListAlarmMuteRulesRequest,
     view: &State,

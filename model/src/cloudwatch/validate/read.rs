@@ -1,4 +1,4 @@
-//! Figures that are asked for.
+//! Reads metric data for GetMetricData and GetMetricStatistics.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::cloudwatch::search::MOST;
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
 
-/// Data points of one page.
+/// The default and maximum number of data points in a page of GetMetricData.
 const FIGURES: usize = 100_800;
-/// Figures of one metric, for GetMetricStatistics.
+/// The maximum number of data points that GetMetricStatistics may request.
 const DATAPOINTS: u128 = 1_440;
 
 fn range(
@@ -30,14 +30,15 @@ fn range(
     Ok(Range { from, until, anchor: Timestamp::default() })
 }
 
-/// GetMetricData.
+/// Implements GetMetricData.
 pub fn figures(
     request: &pb::GetMetricDataRequest,
     source: &dyn Source,
     now: Timestamp,
 ) -> Result<pb::GetMetricDataResponse, ApiError> {
     let mut range = range(request.start_time.as_ref(), request.end_time.as_ref())?;
-    // Before and after there is nothing, of which functions would make a figure for each minute.
+    // Clamp the range: no data exists outside it, but functions such as `FILL` would still generate a data point for
+    // every minute.
     range.from = range.from.max(now.minus(KEPT));
     range.until = range.until.min(now.plus(KEPT));
     if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > METRIC_QUERIES {
@@ -98,7 +99,7 @@ fn result(part: Part<'_>) -> pb::MetricDataResult {
     }
 }
 
-/// GetMetricStatistics.
+/// Implements GetMetricStatistics.
 pub fn statistics(
     request: &pb::GetMetricStatisticsRequest,
     source: &dyn Source,
@@ -123,7 +124,7 @@ pub fn statistics(
     }
     let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
     let from = floor(range.from, period, range.anchor);
-    // Samples of different units are never added up.
+    // Samples with different units are never aggregated together.
     let units =
         if request.unit().is_empty() { source.units(&metric) } else { vec![request.unit().to_owned()] };
     let mut percentiles = Vec::new();
@@ -160,7 +161,7 @@ pub fn statistics(
 mod tests {
     use super::*;
 
-    /// So many metrics, of which there are no figures.
+    /// A metric source with this many metrics and no data points.
     struct Silent(usize);
 
     impl Source for Silent {

@@ -1,4 +1,4 @@
-//! What people measure themselves.
+//! Custom metrics: validates PutMetricData, and implements ListMetrics.
 
 use std::time::Duration;
 
@@ -10,42 +10,42 @@ use crate::core::error::ApiError;
 use crate::core::page::{Order, Page};
 use crate::core::time::Timestamp;
 
-/// Data of one call, and values of one datum.
+/// The maximum number of `MetricData` items in a request, and of `Values` in an item.
 const MOST: usize = 1_000;
 const VALUES: usize = 150;
-/// Source: CloudWatch API, `ListMetrics`.
+/// The page size of ListMetrics. Source: CloudWatch API, `ListMetrics`.
 const METRICS_PER_PAGE: usize = 500;
-/// How old data may be, and how far ahead.
+/// How far in the past and in the future a sample's timestamp may be.
 const OLDEST: Duration = Duration::from_secs(14 * 24 * 3_600);
 const NEWEST: Duration = Duration::from_secs(2 * 3_600);
-/// 2³⁶⁰.
+/// The largest allowed magnitude of a value, 2³⁶⁰.
 const HIGHEST: f64 = 2.348_542_582_773_833_4e108;
-/// Those of Berth itself begin so.
+/// The prefixes of the namespaces that are reserved for Berth's built-in metrics.
 const OWN: [&str; 2] = ["AWS/", "ECS/"];
 
-/// Samples of a metric.
+/// The validated samples of one `MetricDatum`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Datum {
-    /// The metric.
     pub metric: Metric,
-    /// What its values are; `None` where nobody said.
+    /// The unit of the values; the string `"None"` if the request has no unit.
     pub unit: String,
-    /// The minute, and what is known of it.
+    /// The minute of the samples, and their statistics.
     pub point: Point,
 }
 
-/// Whether only Berth itself publishes to this namespace.
+/// Returns whether a namespace is reserved for Berth's built-in metrics.
 pub fn is_built_in(namespace: &str) -> bool {
     OWN.iter().any(|own| namespace.starts_with(own))
 }
 
-/// Whether samples of this time are still, or already, stored.
+/// Returns whether samples with timestamp `at` are accepted: at most two weeks old, and at most two hours in the
+/// future.
 pub fn is_in_range(at: Timestamp, now: Timestamp) -> bool {
     now.since(at) <= OLDEST && at.since(now) <= NEWEST
 }
 
-/// PutMetricData. One invalid item fails the whole call, unless the request has `keep_valid`: then the first error is
-/// returned beside the valid items.
+/// Validates PutMetricData. One invalid item fails the whole call, unless the request sets `keep_valid`: then the first
+/// error is returned together with the valid items.
 pub fn put(
     request: &pb::PutMetricDataRequest,
     now: Timestamp,
@@ -107,7 +107,7 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
     let name = datum.metric_name();
     let stats = match (datum.value, &datum.statistic_values, datum.values.as_slice()) {
         (Some(value), None, []) => Stats::of(value, 1.0),
-        // CloudWatch accepts Values beside the statistics that sum them up.
+        // CloudWatch accepts `Values` together with the `StatisticValues` that summarise them.
         (None, Some(set), _) => {
             Stats { count: set.sample_count(), sum: set.sum(), min: set.minimum(), max: set.maximum() }
         }
@@ -137,7 +137,7 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
     Ok(stats)
 }
 
-/// ListMetrics.
+/// Implements ListMetrics.
 pub fn list(request: &pb::ListMetricsRequest, source: &dyn Source) -> Result<Page<pb::Metric>, ApiError> {
     if request.recently_active.as_deref().is_some_and(|recently| recently != "PT3H") {
         return Err(invalid("RecentlyActive must be PT3H."));

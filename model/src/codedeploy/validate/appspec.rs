@@ -1,6 +1,6 @@
-//! AppSpec files for ECS: which task definition a service gets, and what is asked on the way.
+//! Parses AppSpec files for ECS, which name a service's new task definition and the deployment's lifecycle hooks.
 //!
-//! Source: CodeDeploy user guide, "AppSpec file structure". Their keys are in any case.
+//! Keys are case-insensitive. Source: CodeDeploy user guide, "AppSpec file structure".
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{self as ecs, DeploymentLifecycleHookStage as Stage};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::core::error::ApiError;
 
-/// What a file says.
+/// The contents of an AppSpec file.
 #[derive(Debug, PartialEq)]
 pub(super) struct AppSpec {
     pub(super) task_definition: String,
@@ -17,11 +17,11 @@ pub(super) struct AppSpec {
     pub(super) platform_version: Option<String>,
     pub(super) network: Option<ecs::NetworkConfiguration>,
     pub(super) providers: Option<Vec<ecs::CapacityProviderStrategyItem>>,
-    /// Who is asked, and when.
+    /// The lifecycle hooks: the stage of each hook, and the target that it calls.
     pub(super) hooks: Vec<(Stage, String)>,
 }
 
-/// Which stage an event of CodeDeploy is.
+/// CodeDeploy's lifecycle events in lower case, each with the corresponding ECS lifecycle stage.
 const EVENTS: [(&str, Stage); 5] = [
     ("beforeinstall", Stage::PreScaleUp),
     ("afterinstall", Stage::PostScaleUp),
@@ -38,7 +38,7 @@ fn wrong(text: impl std::fmt::Display) -> ApiError {
 }
 
 fn get<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
-    // Tools that generate the file write null for what they omit.
+    // Tools that generate AppSpec files write null for omitted keys.
     members
         .iter()
         .find(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null())
@@ -96,7 +96,7 @@ fn providers(given: &Value) -> Result<Vec<ecs::CapacityProviderStrategyItem>, Ap
     given.as_array().ok_or_else(not_a_list)?.iter().map(item).collect()
 }
 
-/// Reads a file, as JSON.
+/// Parses an AppSpec file in JSON format.
 pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
     let document: Value = serde_json::from_str(content).map_err(wrong)?;
     let document = document.as_object().ok_or_else(|| wrong("it is not an object"))?;

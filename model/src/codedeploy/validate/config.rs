@@ -1,4 +1,4 @@
-//! Deployment configurations: the predefined ones, those that users create, and the ECS strategy that each stands for.
+//! Deployment configurations, both predefined and custom, and their translation into ECS deployment strategies.
 
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
@@ -13,11 +13,12 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided};
 
-/// The default of a deployment group.
+/// The default deployment configuration of a deployment group.
 pub(super) const AT_ONCE: &str = "CodeDeployDefault.ECSAllAtOnce";
 const RESERVED: &str = "CodeDeployDefault.";
 
-/// Name, type and minutes. Each step moves 10 %. Source: CodeDeploy user guide, "Predefined deployment configurations".
+/// The predefined configurations: name, routing type and interval in minutes. Each step shifts 10 % of the traffic.
+/// Source: CodeDeploy user guide, "Predefined deployment configurations".
 const PREDEFINED: [(&str, &str, i32); 5] = [
     (AT_ONCE, ALL_AT_ONCE, 0),
     ("CodeDeployDefault.ECSLinear10PercentEvery1Minutes", LINEAR, 1),
@@ -29,11 +30,11 @@ const ALL_AT_ONCE: &str = "AllAtOnce";
 const LINEAR: &str = "TimeBasedLinear";
 const CANARY: &str = "TimeBasedCanary";
 
-/// The limits of ECS's `stepPercent` and bake times, since a configuration is carried out as an ECS strategy.
+/// ECS's limits on `stepPercent` and bake times. They apply because a deployment configuration runs as an ECS strategy.
 const LEAST_LINEAR_PERCENT: i32 = 3;
 const MOST_MINUTES: i32 = 1_440;
 
-/// GetDeploymentConfig.
+/// Implements GetDeploymentConfig.
 pub fn find(name: &str, view: &State) -> Result<pb::DeploymentConfigInfo, ApiError> {
     let own = view.codedeploy().configs.get(name).map(Wire::to_owned_message);
     own.or_else(|| predefined(name)).ok_or_else(|| {
@@ -42,12 +43,12 @@ pub fn find(name: &str, view: &State) -> Result<pb::DeploymentConfigInfo, ApiErr
     })
 }
 
-/// ListDeploymentConfigs.
+/// Implements ListDeploymentConfigs.
 pub fn list(view: &State) -> Vec<String> {
     view.codedeploy().configs.keys().cloned().chain(PREDEFINED.map(|(name, ..)| name.to_owned())).collect()
 }
 
-/// CreateDeploymentConfig: its id.
+/// Validates CreateDeploymentConfig, and returns the new configuration's id.
 pub fn create(
     request: &pb::CreateDeploymentConfigRequest,
     view: &State,
@@ -87,7 +88,7 @@ pub fn create(
     Ok((id, Command::CodeDeploy(Box::new(Change::CreateConfig(Wire::new(config))))))
 }
 
-/// DeleteDeploymentConfig. Deleting one that does not exist succeeds.
+/// Validates DeleteDeploymentConfig. Deleting a configuration that does not exist succeeds.
 pub fn delete(request: &pb::DeleteDeploymentConfigRequest, view: &State) -> Decided<()> {
     let name = request.deployment_config_name();
     if predefined(name).is_some() {
@@ -107,7 +108,7 @@ pub fn delete(request: &pb::DeleteDeploymentConfigRequest, view: &State) -> Deci
     Ok(((), exists.then(|| Command::CodeDeploy(Box::new(Change::DeleteConfig(name.to_owned()))))))
 }
 
-/// The same steps, in the terms of ECS.
+/// Translates a CodeDeploy deployment configuration into the ECS strategy with the same traffic steps.
 pub(super) fn strategy(config: &pb::DeploymentConfigInfo) -> ecs::DeploymentConfiguration {
     let routing = config.traffic_routing_config.clone().unwrap_or_default();
     let strategy = match routing.r#type() {

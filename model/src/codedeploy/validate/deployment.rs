@@ -1,4 +1,4 @@
-//! Deployments of CodeDeploy: each becomes a deployment of its service that moves traffic.
+//! CodeDeploy deployments. Each is translated into an ECS service deployment that shifts traffic.
 
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
@@ -18,10 +18,11 @@ use crate::elbv2::view::weight;
 use crate::state::{Installation, State};
 use crate::validate::{Accepted, Admission, unsupported};
 
-/// Letters of the id of a deployment.
+/// The characters that deployment ids consist of.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 
-/// The two target groups of a deployment group, and the rules between them.
+/// Resolves a deployment group's pair of target groups. Returns the ARN of the first, and the ECS configuration that
+/// names the second and the listener rules.
 pub(super) fn pair(
     spec: &pb::DeploymentGroupInfo,
     view: &State,
@@ -65,7 +66,7 @@ pub(super) fn pair(
     Ok((one, advanced))
 }
 
-/// CreateDeployment: its id. The content of the revision is JSON.
+/// Validates CreateDeployment, and returns the new deployment's id. The revision's content must be JSON.
 pub fn create(
     request: &pb::CreateDeploymentRequest,
     view: &State,
@@ -81,7 +82,7 @@ pub fn create(
     configuration.bake_time_in_minutes = Some(bake);
     configuration.lifecycle_hooks = file.hooks.iter().map(hook).collect();
     if let Some(minutes) = patience {
-        // Somebody has to say that it may go on.
+        // Pause before production traffic shifts, until a user calls ContinueDeployment.
         configuration.lifecycle_hooks.push(pause(minutes));
     }
     let alarms = request.override_alarm_configuration.as_ref().or(spec.alarm_configuration.as_ref());
@@ -145,7 +146,7 @@ pub fn create(
     Ok((id, Command::Together(vec![command, noted])))
 }
 
-/// The service deployment that a command begins.
+/// Returns the id of the ECS service deployment that `command` starts.
 fn begun(command: &Command) -> Option<ServiceDeploymentId> {
     if let Command::Together(commands) = command {
         return commands.iter().find_map(begun);
@@ -174,7 +175,8 @@ fn pause(minutes: i32) -> ecs::DeploymentLifecycleHook {
     }
 }
 
-/// For how many minutes both versions run, and for how many somebody may say that traffic moves.
+/// Returns the bake time, during which both versions run, and the timeout for manually approving the traffic shift, if
+/// approval is required. Both are in minutes.
 fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
     let end = given.terminate_blue_instances_on_deployment_success.unwrap_or_default();
     let ready = given.deployment_ready_option.unwrap_or_default();
@@ -182,7 +184,7 @@ fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
     (end.termination_wait_time_in_minutes(), waits.then(|| ready.wait_time_in_minutes().max(1)))
 }
 
-/// The deployment with this id.
+/// Returns the deployment with this id, or a not-found error.
 pub fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
     let found = view.codedeploy().deployments().find(|deployment| deployment.id == id);
     found.ok_or_else(|| {
@@ -194,7 +196,8 @@ pub(super) fn record<'a>(deployment: &Deployment, view: &'a State) -> Option<&'a
     view.service(&deployment.service)?.records.get(deployment.record)
 }
 
-/// In the words of CodeDeploy. One that nobody remembers the end of has had one.
+/// Returns the CodeDeploy status of an ECS service deployment. A deployment whose record has been dropped is reported
+/// as `Stopped`.
 pub(super) fn status(record: Option<&ServiceDeployment>) -> &'static str {
     let Some(record) = record else { return "Stopped" };
     let waits = || record.hooks.iter().any(|run| run.status == HookStatus::AwaitingAction);
@@ -213,7 +216,7 @@ pub(super) fn status(record: Option<&ServiceDeployment>) -> &'static str {
     }
 }
 
-/// GetDeployment.
+/// Implements GetDeployment.
 pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
     let deployment = find(id, view)?;
     let record = record(deployment, view);
@@ -245,7 +248,7 @@ pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
     })
 }
 
-/// ListDeployments, the newest first.
+/// Implements ListDeployments, which lists the newest deployment first.
 pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
     let is_asked = |deployment: &&Deployment| {
         let fits = |asked: &Option<String>, own: &str| asked.as_deref().is_none_or(|asked| asked == own);
@@ -261,7 +264,7 @@ pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
     view.codedeploy().deployments().filter(is_asked).map(|deployment| deployment.id.clone()).collect()
 }
 
-/// StopDeployment: traffic goes back if that is asked for.
+/// Validates StopDeployment. Traffic is rolled back unless `autoRollbackEnabled` is false.
 pub fn stop(request: &pb::StopDeploymentRequest, view: &State) -> Accepted<()> {
     let deployment = find(request.deployment_id(), view)?;
     if record(deployment, view).is_none_or(|record| !record.is_forward()) {
@@ -274,7 +277,7 @@ pub fn stop(request: &pb::StopDeploymentRequest, view: &State) -> Accepted<()> {
     Ok(((), Command::StopServiceDeployment(StopServiceDeployment { key, id, kind })))
 }
 
-/// ContinueDeployment: who waits to be told may move its traffic.
+/// Validates ContinueDeployment, which lets a deployment that is waiting for approval shift its traffic.
 pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<()> {
     let deployment = find(request.deployment_id(), view)?;
     if request.deployment_wait_type() == "TERMINATION_WAIT" {
@@ -297,12 +300,12 @@ pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<
     Ok(((), Command::ContinueServiceDeployment(go_on)))
 }
 
-/// The task definition that a deployment's AppSpec names.
+/// Returns the task definition that the request's AppSpec file names.
 pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, ApiError> {
     app_spec(request).map(|file| file.task_definition)
 }
 
-/// The object that a revision in S3 names.
+/// Returns the S3 object that holds a revision's AppSpec file.
 pub fn app_spec_object<'a>(
     location: &pb::S3Location,
     deployment: &'a Installation,
@@ -327,7 +330,7 @@ pub fn app_spec_object<'a>(
     if etag.is_empty() || etag == object.etag { Ok(object) } else { Err(invalid("it has another ETag")) }
 }
 
-/// Removes the content that the handler read from S3.
+/// Restores a revision to what the caller submitted, by removing the content that the handler read from S3.
 fn as_given(mut revision: pb::RevisionLocation) -> pb::RevisionLocation {
     if revision.s3_location.is_some() {
         revision.app_spec_content = None;

@@ -11,10 +11,10 @@ use crate::ecs::service::rollout::{ServiceDeployment, Stage};
 use crate::ecs::view::task_count;
 use crate::state::State;
 
-/// Source: CodeDeploy API, `BatchGetApplications.applicationNames`.
+/// The maximum number of names in a batch request. Source: CodeDeploy API, `BatchGetApplications.applicationNames`.
 const BATCH: usize = 100;
 
-/// CodeDeploy's lifecycle events, and the stage of a service deployment that each is.
+/// CodeDeploy's lifecycle events, each with the corresponding stage of an ECS service deployment.
 const EVENTS: [(&str, Stage); 8] = [
     ("BeforeInstall", Stage::PreScaleUp),
     ("Install", Stage::ScaleUp),
@@ -26,7 +26,7 @@ const EVENTS: [(&str, Stage); 8] = [
     ("AfterAllowTraffic", Stage::PostProductionTrafficShift),
 ];
 
-/// GetDeploymentGroup: the group with its last deployments.
+/// Renders a deployment group with its latest deployments, for GetDeploymentGroup.
 pub fn group(group: &Group, view: &State) -> pb::DeploymentGroupInfo {
     let own = view.codedeploy().deployments().filter(|one| {
         one.spec.application_name == group.spec.application_name
@@ -47,12 +47,12 @@ pub fn group(group: &Group, view: &State) -> pb::DeploymentGroupInfo {
     }
 }
 
-/// BatchGetApplications. Names that do not exist are left out.
+/// Implements BatchGetApplications. Unknown names are omitted.
 pub fn applications(names: &[String], view: &State) -> Result<Vec<pb::ApplicationInfo>, ApiError> {
     Ok(batch(names)?.filter_map(|name| view.codedeploy().application(name)).map(shown).collect())
 }
 
-/// BatchGetDeploymentGroups. Names that do not exist are listed in `errorMessage`.
+/// Implements BatchGetDeploymentGroups. Unknown names are listed in `errorMessage`.
 pub fn groups(
     request: &pb::BatchGetDeploymentGroupsRequest,
     view: &State,
@@ -71,17 +71,17 @@ pub fn groups(
     })
 }
 
-/// BatchGetDeployments. Ids that do not exist are left out.
+/// Implements BatchGetDeployments. Unknown ids are omitted.
 pub fn deployments(ids: &[String], view: &State) -> Result<Vec<pb::DeploymentInfo>, ApiError> {
     Ok(batch(ids)?.filter_map(|id| deployment::get(id, view).ok()).collect())
 }
 
-/// The id of a deployment's only target: `CLUSTER:SERVICE`.
+/// Returns the id of a deployment's only target: `CLUSTER:SERVICE`.
 pub fn target_id(deployment: &Deployment) -> String {
     format!("{}:{}", deployment.service.cluster, deployment.service.name)
 }
 
-/// BatchGetDeploymentTargets.
+/// Implements BatchGetDeploymentTargets.
 pub fn targets(
     request: &pb::BatchGetDeploymentTargetsRequest,
     view: &State,
@@ -89,7 +89,7 @@ pub fn targets(
     batch(&request.target_ids)?.map(|id| target(request.deployment_id(), id, view)).collect()
 }
 
-/// GetDeploymentTarget. Task sets are shown for as long as they have tasks.
+/// Implements GetDeploymentTarget. Task sets are listed for as long as they have tasks.
 pub fn target(deployment_id: &str, id: &str, view: &State) -> Result<pb::DeploymentTarget, ApiError> {
     let deployment = deployment::find(deployment_id, view)?;
     if id != target_id(deployment) {
@@ -130,7 +130,8 @@ fn batch(names: &[String]) -> Result<impl Iterator<Item = &str>, ApiError> {
     Ok(names.iter().map(String::as_str))
 }
 
-/// Only the current stage is stored, so events have no times, and a rollback leaves their outcome unknown.
+/// Renders a lifecycle event. Only the deployment's current stage is stored, so events have no timestamps, and their
+/// outcome is unknown after a rollback.
 fn lifecycle_event((name, stage): (&str, Stage), record: Option<&ServiceDeployment>) -> pb::LifecycleEvent {
     let status = match record.filter(|record| record.rollback.is_none()) {
         None => "Unknown",

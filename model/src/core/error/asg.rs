@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// An EC2 Auto Scaling error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AsgError {
     AlreadyExists,
@@ -16,7 +16,7 @@ pub enum AsgError {
 // === impl AsgError ===
 
 impl AsgError {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::AlreadyExists => "AlreadyExists",

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// A CodeDeploy error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CodeDeployError {
     BatchLimitExceeded,
@@ -21,7 +21,7 @@ pub enum CodeDeployError {
 // === impl CodeDeployError ===
 
 impl CodeDeployError {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::BatchLimitExceeded => "BatchLimitExceededException",

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// See [`Self::name`] for AWS's spelling.
+/// An EC2 error code. See [`Self::name`] for AWS's spelling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ec2Error {
     TemplateIdNotFound,
@@ -51,7 +51,7 @@ pub enum Ec2Error {
 // === impl Ec2Error ===
 
 impl Ec2Error {
-    /// The code that clients see.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::TemplateIdNotFound => "InvalidLaunchTemplateId.NotFound",

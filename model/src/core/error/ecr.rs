@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// An ECR exception. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EcrError {
     RepositoryNotFound,
@@ -36,7 +36,7 @@ pub enum EcrError {
 // === impl EcrError ===
 
 impl EcrError {
-    /// The name on the wire.
+    /// Returns the exception name that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::RepositoryNotFound => "RepositoryNotFoundException",

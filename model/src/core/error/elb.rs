@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// A Classic Load Balancer error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ElbError {
     PolicyNotFound,
@@ -16,7 +16,7 @@ pub enum ElbError {
 // === impl ElbError ===
 
 impl ElbError {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::PolicyNotFound => "PolicyNotFound",

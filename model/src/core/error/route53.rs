@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// A Route 53 error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Route53Error {
     NoSuchHostedZone,
@@ -26,7 +26,7 @@ pub enum Route53Error {
 // === impl Route53Error ===
 
 impl Route53Error {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::NoSuchHostedZone => "NoSuchHostedZone",

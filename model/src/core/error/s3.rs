@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// An S3 error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum S3Error {
     NoSuchBucket,
@@ -32,7 +32,7 @@ pub enum S3Error {
 // === impl S3Error ===
 
 impl S3Error {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::NoSuchBucket => "NoSuchBucket",

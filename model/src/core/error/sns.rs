@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// An SNS error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SnsError {
     InvalidParameter,
@@ -18,7 +18,7 @@ pub enum SnsError {
 // === impl SnsError ===
 
 impl SnsError {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::InvalidParameter => "InvalidParameter",

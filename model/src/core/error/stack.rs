@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Exception;
 
-/// The variants are named as AWS names them.
+/// A CloudFormation error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum StackError {
     Validation,
@@ -17,7 +17,7 @@ pub enum StackError {
 // === impl StackError ===
 
 impl StackError {
-    /// The name on the wire.
+    /// Returns the error code that is sent to clients.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Validation => "ValidationError",

@@ -1,4 +1,4 @@
-//! What was written reads as it was; anything else is refused.
+//! Tests that values round-trip through MessagePack, and that invalid input is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -29,7 +29,7 @@ enum Kind {
     Named { letter: char, within: Box<Kind> },
 }
 
-/// One of each thing that the state is made of.
+/// A value with one field of each kind of type that the state uses.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Everything {
     nothing: Nothing,
@@ -46,7 +46,7 @@ struct Everything {
     array: [u8; 4],
 }
 
-/// A number of any width.
+/// Returns a random number with a random bit width.
 fn number(dice: &mut Dice) -> u64 {
     let shift = dice.below(64);
     dice.below(u64::MAX) >> shift

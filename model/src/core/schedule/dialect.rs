@@ -1,18 +1,20 @@
-//! Adapts AWS's cron syntax to croner: ranges that wrap (`22-3`, `NOV-FEB`), `L` as the last day of the week, and years to 2199.
+//! Adapts AWS's cron syntax to the croner crate: ranges that wrap around (`22-3`, `NOV-FEB`), `L` as the last day of
+//! the week, and years up to 2199.
 
 use std::ops::RangeInclusive;
 
 use croner::Cron;
 use croner::parser::CronParser;
 
-/// Source: Application Auto Scaling API, `Schedule`. Earlier versions stored longer expressions.
+/// The maximum length of a cron expression. Earlier versions stored longer expressions. Source: Application Auto
+/// Scaling API, `Schedule`.
 const LENGTH: usize = 1_600;
-/// The years that AWS allows. They also bound the search for a date that never comes, such as 30 February.
+/// The years that AWS allows. They also bound the search for a date that does not exist, such as 30 February.
 const YEARS: RangeInclusive<u16> = 1970..=2199;
-/// croner's flag for a value that matches without a modifier.
+/// The flag that the croner crate sets on a field value that matches without a modifier such as `L`.
 const MATCHES: u8 = 1;
 
-/// The values of one field, and their names from the first on.
+/// A cron field: its range of values, and the names of those values in order.
 struct Field(RangeInclusive<usize>, &'static [&'static str]);
 
 const SIXTY: Field = Field(0..=59, &[]);
@@ -20,10 +22,11 @@ const HOURS: Field = Field(0..=23, &[]);
 const DAYS: Field = Field(1..=31, &[]);
 const MONTHS: Field =
     Field(1..=12, &["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"]);
-/// As crontab numbers them. With AWS's numbers croner wraps them itself.
+/// The weekdays in crontab's numbering, where Sunday is 0. With AWS's numbering, croner handles ranges that wrap around
+/// itself.
 const WEEKDAYS: Field = Field(0..=6, &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"]);
 
-/// Parses the five fields of crontab, or seven with seconds and years.
+/// Parses a cron expression with the five fields of crontab, or with seven that include seconds and years.
 pub(super) fn parse(parser: &CronParser, text: &str) -> Result<Cron, String> {
     if text.len() > LENGTH {
         return Err(format!("it has more than {LENGTH} characters"));
@@ -52,7 +55,8 @@ pub(super) fn parse(parser: &CronParser, text: &str) -> Result<Cron, String> {
 // === impl Field ===
 
 impl Field {
-    /// A range that wraps, as the list of its values. Anything else is left to croner.
+    /// Expands a range that wraps around, such as `22-3`, into a list of values. Returns `None` for any other item,
+    /// which croner parses itself.
     fn expand(&self, item: &str) -> Option<String> {
         let (range, step) = item.split_once('/').unwrap_or((item, "1"));
         let step = step.parse::<u8>().ok().filter(|step| *step > 0)?;

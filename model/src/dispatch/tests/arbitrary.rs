@@ -1,4 +1,4 @@
-//! Commands about a small world, most of them sensible, some stale, some nonsense.
+//! Generates random commands over a small set of resources. Most are valid, some are stale, and some are malformed.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ use crate::state::{Installation, State};
 mod elb;
 mod secret;
 
-/// The next command.
+/// Returns a random command for this state.
 pub(super) fn command(state: &Installation, now: Timestamp, dice: &mut Dice) -> Command {
     match dice.below(100) {
         0..=1 => bootstrap(dice),
@@ -323,7 +323,7 @@ fn instance(dice: &mut Dice) -> ContainerInstance {
     instance
 }
 
-/// Of one of eight blocks.
+/// Returns an address in one of eight /24 blocks, chosen at random.
 fn address(dice: &mut Dice) -> Ipv4Addr {
     let block = u8::try_from(dice.below(8)).expect("it is small");
     Ipv4Addr::new(10, 0, block, 7)

@@ -1,4 +1,4 @@
-//! Instances: who hears of their changes, and what they hold.
+//! Tests of container instances: the changes that their commands announce, and the resources that they hold.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::ecs::resource::PortSet;
 use crate::ecs::task::{ContainerObservation, ContainerStatus, Health, PortBinding, TaskStatus};
 use crate::fixture::{Machine, definition, instance, service, service_key, service_task, task};
 
-/// A machine with instances 1 and 2, a service `web` at rest with task 1 on instance 1.
+/// Returns a state machine with instances 1 and 2, and a steady service `web` with task 1 on instance 1.
 fn at_rest() -> Machine {
     let mut machine = Machine::new();
     let definition = definition("web", 1, 100, 100);

@@ -1,4 +1,4 @@
-//! What is done in one region is as if there were no other.
+//! Tests that regions are isolated: a command in one region behaves as if no other region existed.
 
 use proptest::prelude::*;
 
@@ -23,14 +23,15 @@ fn there(command: Command) -> Command {
     command.in_region(Some(&europe()))
 }
 
-/// A state without what tells in which region of what it is, and without what others had meanwhile.
+/// Returns a copy of `state` with its region, revision and scope cleared, so that it can be compared with the state of
+/// a single-region installation.
 fn alone(state: &State) -> State {
     let mut state = state.clone();
     (state.region, state.revision, state.scope) = Default::default();
     state
 }
 
-/// What the other region is while nothing is in it, with ARNs of its own.
+/// Returns an empty installation whose ARNs name the second region, `eu-west-1`.
 fn empty() -> Installation {
     let mut state = Installation::default();
     state.scope.region = europe().to_string();
@@ -42,7 +43,7 @@ fn instance(number: u64) -> Command {
     Command::RegisterInstance(Box::new(instance))
 }
 
-/// Whether it registers an instance that another region has, or with addresses of one there.
+/// Returns whether `command` registers an instance whose id or address block is already in use in `other`.
 fn is_taken(other: &Installation, command: &Command) -> bool {
     let Command::RegisterInstance(offer) = command else { return false };
     let wanted = offer.network.map(|place| place.block);

@@ -1,4 +1,4 @@
-//! Reports: what the hosts say is taken with care.
+//! Tests of how agents' task reports are sanitised and applied.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::ecs::task::{
 use crate::ecs::task_definition::ContainerFacts;
 use crate::fixture::{Machine, START, definition, instance, service, service_key, service_task};
 
-/// A machine with a service `web` and `count` tasks of it on instance 1.
+/// Returns a state machine with a service `web` that has `count` tasks on instance 1.
 fn with_tasks(count: u128) -> Machine {
     let mut machine = Machine::new();
     let definition = definition("web", 1, 1, 1);
@@ -122,7 +122,7 @@ fn a_stopped_task_stays_so_whatever_is_reported() {
 
 #[test]
 fn what_a_caller_changed_is_held_until_its_container_stops() {
-    // The definition: app 100 and sidecar 50. The call: 400 for app.
+    // The task definition gives `app` 100 CPU units and `sidecar` 50. The request overrides `app` with 400.
     let mut machine = Machine::new();
     let mut web = definition("web", 1, 100, 10);
     let sidecar =

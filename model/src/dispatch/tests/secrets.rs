@@ -1,4 +1,5 @@
-//! Parameters and secrets: nobody's value is lost, and what is deleted can be had back for a while.
+//! Tests of parameters and secrets: concurrent writes lose no value, and a deleted secret can be restored during its
+//! recovery window.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Services: what a command for one may not do to another, or to its successor of the same name.
+//! Tests that a command for one service cannot affect another service, or a later service with the same name.
 
 use crate::command::{Command, Rejection};
 use crate::core::id::{DeploymentId, TaskId};
@@ -7,7 +7,7 @@ use crate::ecs::service::{DeploymentStatus, ServiceStatus};
 use crate::ecs::task::StopCode;
 use crate::fixture::{Machine, definition, instance, service, service_key, service_task, task};
 
-/// A machine with two services, `web` and `api`, and room for their tasks.
+/// Returns a state machine with two services, `web` and `api`, and capacity for their tasks.
 fn two_services() -> Machine {
     let mut machine = Machine::new();
     let definition = definition("web", 1, 1, 1);

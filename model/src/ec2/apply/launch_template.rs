@@ -1,4 +1,4 @@
-//! Launch templates.
+//! Applies launch template commands to the state.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::ec2::view::launch_template::{check_name_is_free, check_unused, users}
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
         Command::Create(template) => {
-            // The handler validates again, and then finds the other request's client token or name.
+            // A concurrent request took the name. `Stale` makes the handler validate again, which then finds that
+            // request's client token or the name conflict.
             if check_name_is_free(&template.name, context.state).is_err() {
                 return Err(Rejection::Stale { seen: 0, current: 1 });
             }

@@ -1,7 +1,7 @@
-//! VPCs and their resources.
+//! Applies commands for VPCs and their resources to the state.
 //!
-//! Requests run in parallel, so what validation saw is checked again here. A failed check is `Stale`: the handler then
-//! validates on the newer state, which finds the proper error.
+//! Requests run in parallel, so the conditions that validation checked are checked again here. A failed check is
+//! `Stale`: the handler then validates on the newer state, which finds the proper error.
 
 use std::sync::Arc;
 
@@ -37,7 +37,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Records the letter of a host's zone. Older controllers do not, so this begins with the first VPC command.
+/// Records the zone letter (the `a` of `us-east-1a`) assigned to a host's zone. Older controllers do not record
+/// letters, so this does nothing before the first VPC command.
 pub(crate) fn name_zone(context: &mut Context<'_>, zone: &str) {
     let state = &*context.state;
     if state.vpcs.is_empty() || zone.is_empty() || state.vpcs.letters.of(zone).is_some() {

@@ -1,4 +1,5 @@
-//! The network interface of a task in a VPC, and the networks of hosts, which its address must avoid.
+//! The network interface of a task in a VPC, and the hosts' own networks, which a task's address must not conflict
+//! with.
 
 use core::net::Ipv4Addr;
 
@@ -12,10 +13,11 @@ pub const VPC_CAPABILITY: &str = "berth.capability.vpc";
 /// The attribute that lists the private networks that a host is in or depends on, as CIDR blocks separated by spaces.
 pub const HOST_NETWORKS: &str = "berth.host-networks";
 
-/// How many blocks an agent lists. With the task network's range they fit an attribute's value.
+/// The maximum number of blocks that an agent lists. Together with the task network's range, they fit in an attribute
+/// value.
 const LISTED: usize = 5;
 
-/// Source: RFC 1918 and RFC 6598.
+/// The private IPv4 ranges. Source: RFC 1918 and RFC 6598.
 const PRIVATE: [Block; 4] = [
     Block::around(Ipv4Addr::new(10, 0, 0, 0), 8),
     Block::around(Ipv4Addr::new(100, 64, 0, 0), 10),
@@ -23,25 +25,26 @@ const PRIVATE: [Block; 4] = [
     Block::around(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// Where a task is attached. It is recorded when the task is placed, and never changes.
+/// A task's network interface: its VPC, subnet and address source. It is recorded when the task is placed, and never
+/// changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Empty for the default VPC.
+    /// The id of the task's VPC. Empty for the default VPC.
     pub vpc_id: String,
-    /// Its subnet.
     pub subnet_id: String,
     /// The subnet's CIDR block. A default subnet has none.
     pub cidr: Option<Block>,
-    /// Where its address comes from.
+    /// Where the task's address comes from.
     pub source: Source,
 }
 
-/// Where the address of a task comes from.
+/// The source of a task's IP address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// From its subnet.
+    /// The task has this address from its subnet.
     Subnet(Ipv4Addr),
-    /// From its instance's block of the task network, for this reason.
+    /// The task's address is from its instance's block of the task network. The string is the reason why it is not from
+    /// the subnet.
     Instance(String),
 }
 
@@ -50,7 +53,8 @@ pub fn is_private(block: Block) -> bool {
     PRIVATE.iter().any(|range| range.holds(block))
 }
 
-/// The value of [`HOST_NETWORKS`]. If there are too many blocks, the closest ones are replaced by one that covers both.
+/// Formats the private blocks as the value of [`HOST_NETWORKS`]. While there are too many, the two closest are replaced
+/// by one block that covers both.
 pub fn list_networks(blocks: impl IntoIterator<Item = Block>) -> String {
     let mut blocks: Vec<Block> = blocks.into_iter().filter(|block| is_private(*block)).collect();
     loop {
@@ -71,7 +75,7 @@ pub fn list_networks(blocks: impl IntoIterator<Item = Block>) -> String {
 // === impl Interface ===
 
 impl Interface {
-    /// Its address, if that is from its subnet.
+    /// Returns the task's address if it comes from the subnet, otherwise `None`.
     pub fn address(&self) -> Option<Ipv4Addr> {
         match self.source {
             Source::Subnet(address) => Some(address),
@@ -79,7 +83,7 @@ impl Interface {
         }
     }
 
-    /// As an agent gets it.
+    /// Converts the interface to the message that is sent to agents.
     pub fn to_message(&self) -> wire::TaskInterface {
         wire::TaskInterface {
             vpc_id: self.vpc_id.clone(),

@@ -1,4 +1,4 @@
-//! The key by which others know a host in the tunnels between hosts.
+//! The WireGuard public key that identifies a host in the tunnels between hosts.
 
 use core::fmt;
 use core::str::FromStr;
@@ -7,11 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-/// The public half of a host's key, written as WireGuard does: 32 bytes in base64.
+/// A host's public key, formatted as in WireGuard: 32 bytes in base64.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublicKey([u8; 32]);
 
-/// The text is no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid WireGuard public key: expected 32 bytes in base64")]
 pub struct ParsePublicKeyError {
@@ -21,7 +20,6 @@ pub struct ParsePublicKeyError {
 // === impl PublicKey ===
 
 impl PublicKey {
-    /// The key of these bytes.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }

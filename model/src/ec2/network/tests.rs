@@ -1,4 +1,4 @@
-//! Blocks: how they are written, which are free, and that no two instances have the same.
+//! Tests of address blocks: parsing, allocation, and that no two instances share a block.
 
 use super::*;
 use crate::command::Command;

@@ -2,7 +2,8 @@
 
 use super::{Error, decode};
 
-/// The decoded bodies of a MIME message, with the headers of those that are archives themselves. `None` for other text.
+/// Returns the decoded body of each part of a MIME message. Nested archives keep their headers. Returns `None` if the
+/// text is not a multipart message.
 pub(super) fn parts(text: &str) -> Result<Option<Vec<Vec<u8>>>, Error> {
     let Some(boundary) = boundary(split(text).0) else { return Ok(None) };
     let delimiter = format!("--{boundary}");
@@ -21,14 +22,15 @@ pub(super) fn parts(text: &str) -> Result<Option<Vec<Vec<u8>>>, Error> {
     parts.iter().map(|part| body(part)).collect::<Result<_, _>>().map(Some)
 }
 
-/// The headers and the body. Some people leave out the empty line between them.
+/// Splits a MIME message into headers and body. Tolerates a missing empty line between them.
 fn split(message: &str) -> (&str, &str) {
     let mut is_continued = false;
     let is_header = |line: &&str| {
         let name = line.split_once(':').map_or("", |(name, _)| name).to_ascii_lowercase();
         let is_known =
             ["content-", "mime-", "x-", "merge-", "number-"].iter().any(|start| name.starts_with(start));
-        // A header is folded between its parameters. Another indented line starts the body.
+        // An indented line continues a header only if the previous line ended with `;`. Any other indented line starts
+        // the body.
         let is_folded = std::mem::replace(&mut is_continued, line.trim_end().ends_with(';'));
         is_known || (is_folded && line.starts_with([' ', '\t']))
     };

@@ -1,24 +1,26 @@
-//! Finds the text that a shell script could write: what `echo` and `printf` print, here-documents, and other arguments.
+//! Finds the text that a shell script could write: the output of `echo` and `printf`, here-documents, and other
+//! commands' arguments.
 //!
-//! It knows quoting and plain variables. It runs nothing, and ignores conditions and where output goes.
+//! The parser supports quoting and plain variables. It runs nothing, and ignores conditions and redirections.
 
 use std::collections::BTreeMap;
 
-/// Stands for text that only running the script would produce.
+/// A placeholder for text that is unknown without running the script.
 pub(super) const UNKNOWN: char = '\0';
 
-/// What was found in a script.
+/// The texts and variables found in a script.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) texts: Vec<String>,
-    /// The value of each variable at the end.
+    /// The value of each variable at the end of the script.
     pub(super) variables: BTreeMap<String, String>,
 }
 
-/// See the module. Its methods return `None` when the budget is used up.
+/// A parser that finds the text that a shell script could write. Its methods return `None` when the expansion budget is
+/// used up.
 pub(super) struct Shell<'a> {
     rest: &'a str,
-    /// Bytes that variables and `printf` may still add.
+    /// The number of bytes that variable expansion and `printf` may still produce.
     budget: &'a mut usize,
     output: Output,
     /// The words of the current command.
@@ -50,7 +52,7 @@ impl<'a> Shell<'a> {
         } else if self.skip("<<-") || self.skip("<<") {
             let is_quoted = self.rest.trim_start_matches([' ', '\t']).starts_with(['\'', '"', '\\']);
             let delimiter = self.operand()?;
-            // Otherwise it is a shift, as in `((1 << 20))`.
+            // A numeric operand means a bit shift, as in `((1 << 20))`, rather than a here-document.
             if !delimiter.bytes().all(|byte| byte.is_ascii_digit()) {
                 self.here_documents.push((delimiter, is_quoted));
             }
@@ -93,7 +95,7 @@ impl<'a> Shell<'a> {
                 self.output.texts.push(text.replace("\\n", "\n"));
             }
             "printf" => self.printf(arguments)?,
-            // Their arguments are patterns, not output.
+            // The arguments of `grep` are patterns, not output.
             "grep" | "egrep" => {}
             "read" | "for" => {
                 let names = arguments.iter().filter(|word| is_name(word));
@@ -104,7 +106,8 @@ impl<'a> Shell<'a> {
         Some(())
     }
 
-    /// Conditions are not evaluated, so a variable that is given two values is unknown.
+    /// Records a variable assignment. Conditions are not evaluated, so a variable that is assigned two different values
+    /// becomes unknown.
     fn assign(&mut self, name: &str, value: &str) {
         let known = self.output.variables.entry(name.to_owned()).or_default();
         *known = if known.is_empty() || known == value { value.to_owned() } else { UNKNOWN.to_string() };
@@ -145,7 +148,7 @@ impl<'a> Shell<'a> {
         Some(())
     }
 
-    /// The word after an operator.
+    /// Reads the word after a redirection operator.
     fn operand(&mut self) -> Option<String> {
         self.take_while(|char| char == ' ' || char == '\t');
         self.word()
@@ -182,7 +185,7 @@ impl<'a> Shell<'a> {
 
     /// Appends a character that was just read, or the value of the expansion that it starts.
     fn expand(&mut self, char: char, text: &mut String) -> Option<()> {
-        // A command's output is looked up as the variable without a name, which is unknown.
+        // Command substitution is treated as a variable with an empty name, whose value is always unknown.
         let name = match char {
             '`' => &self.enclosed(None, '`')[..0],
             '$' if self.skip("(") => &self.enclosed(Some('('), ')')[..0],
@@ -242,7 +245,7 @@ impl<'a> Shell<'a> {
     }
 }
 
-/// Whether a word can stand before a command or an assignment.
+/// Returns whether a word is a keyword or wrapper that can precede a command or an assignment.
 fn is_prefix(word: &str) -> bool {
     matches!(
         word,

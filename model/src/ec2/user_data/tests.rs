@@ -1,4 +1,4 @@
-//! User data as people and tools write it, and as nobody should.
+//! Tests of user data parsing, with the forms that people and tools write and with malformed or hostile input.
 
 use std::io::Write as _;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Each sets the cluster `prod`.
+/// User data samples that each set the cluster to `prod`.
 const FORMS: [&str; 24] = [
     "#!/bin/bash\necho ECS_CLUSTER=prod >> /etc/ecs/ecs.config",
     "#!/bin/bash\r\necho \"ECS_CLUSTER=prod\">>/etc/ecs/ecs.config;echo ECS_BACKEND_HOST= >> /etc/ecs/ecs.config;\r\n",
@@ -25,7 +25,7 @@ const FORMS: [&str; 24] = [
     "echo \"Setting ECS_CLUSTER=prod...\"\ngrep -q ^ECS_CLUSTER=x f || echo ECS_CLUSTER=prod \\\n >> f",
     "docker run --name ecs-agent --env=ECS_CLUSTER=prod amazon/amazon-ecs-agent",
     "ECS_CLUSTER=prod\nMY_ECS_CLUSTER=x\n((size = 1 << 20))\necho ECS_CLUSTER=$ECS_CLUSTER >> f\necho OLD_ECS_CLUSTER=y",
-    // The CDK's script.
+    // The user data that the AWS CDK generates.
     "#!/bin/bash\necho ECS_CLUSTER=prod >> /etc/ecs/ecs.config\nsudo iptables --insert FORWARD 1 --in-interface docker+ \
      --jump DROP\nsudo service iptables save\necho ECS_AWSVPC_BLOCK_IMDS=true >> /etc/ecs/ecs.config",
     "#cloud-config\nwrite_files:\n  - path: /etc/ecs/ecs.config\n    permissions: 0644\n    content: |\n      ECS_CLUSTER=prod\n",

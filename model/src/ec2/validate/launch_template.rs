@@ -1,4 +1,4 @@
-//! The requests that change launch templates.
+//! Validates the requests that change launch templates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +29,15 @@ const NAME_LENGTH: std::ops::RangeInclusive<usize> = 3..=128;
 const DESCRIPTION_LENGTH: usize = 255;
 /// Source: EC2 API, `DeleteLaunchTemplateVersions`.
 const VERSIONS_PER_DELETE: usize = 200;
-/// What a version counts towards [`ALL_TEMPLATES_BYTES`] besides its data.
+/// The fixed overhead that each version counts towards [`ALL_TEMPLATES_BYTES`], in addition to its data.
 const VERSION_BYTES: usize = 512;
 
-/// Returns the value of one of the account's Systems Manager parameters. They are encrypted, so only a handler can.
+/// A callback that returns the value of a Systems Manager parameter. Values are encrypted, so only the controller's
+/// handler can read them.
 pub type ReadParameter<'a> = &'a dyn Fn(&str) -> Result<String, ApiError>;
 
-/// CreateLaunchTemplate. Returns the id, also of a template that an earlier request with the same client token created.
+/// Validates `CreateLaunchTemplate`, and returns the template's id. A retry with the same client token returns the
+/// earlier template's id.
 pub fn create(
     request: &pb::CreateLaunchTemplateRequest,
     read: ReadParameter<'_>,
@@ -52,7 +54,7 @@ pub fn create(
     }
 }
 
-/// CreateLaunchTemplateVersion. Returns the template's id and the version's number.
+/// Validates `CreateLaunchTemplateVersion`, and returns the template's id and the version's number.
 pub fn create_version(
     request: &pb::CreateLaunchTemplateVersionRequest,
     read: ReadParameter<'_>,
@@ -80,7 +82,8 @@ pub fn create_version(
     Ok(((template.id.clone(), number), Some(edit(template, change))))
 }
 
-/// ModifyLaunchTemplate. It is idempotent without its client token. Returns the id.
+/// Validates `ModifyLaunchTemplate`, and returns the template's id. The operation is idempotent, so its client token is
+/// not needed.
 pub fn modify(request: &pb::ModifyLaunchTemplateRequest, view: &State, drivers: &Drivers) -> Decided<String> {
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
@@ -93,7 +96,7 @@ pub fn modify(request: &pb::ModifyLaunchTemplateRequest, view: &State, drivers: 
     Ok((template.id.clone(), Some(edit(template, change))))
 }
 
-/// DeleteLaunchTemplate. Returns the template as it was.
+/// Validates `DeleteLaunchTemplate`, and returns the template as it was before deletion.
 pub fn delete(request: &pb::DeleteLaunchTemplateRequest, view: &State) -> Accepted<Arc<LaunchTemplate>> {
     let template =
         find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
@@ -101,7 +104,7 @@ pub fn delete(request: &pb::DeleteLaunchTemplateRequest, view: &State) -> Accept
     Ok((Arc::clone(template), logged(Command::Delete(template.id.clone()))))
 }
 
-/// DeleteLaunchTemplateVersions. A version that cannot be deleted does not stop the others.
+/// Validates `DeleteLaunchTemplateVersions`. A version that cannot be deleted does not prevent deleting the others.
 pub fn delete_versions(
     request: &pb::DeleteLaunchTemplateVersionsRequest,
     view: &State,
@@ -151,14 +154,14 @@ pub fn delete_versions(
     Ok((response, Some(edit(template, change))))
 }
 
-/// CreateTags, for one template.
+/// Validates `CreateTags` for one launch template.
 pub fn put_tags(template: &LaunchTemplate, tags: &[pb::GivenTag]) -> Accepted<()> {
     let given = data::tags(tags.iter().map(|tag| (tag.key(), tag.value())))?;
     let tags = tag::update(&template.tags, given, &[], |_| data::too_many_tags())?;
     Ok(((), edit(template, Edit::SetTags(tags))))
 }
 
-/// DeleteTags, for one template.
+/// Validates `DeleteTags` for one launch template.
 pub fn remove_tags(template: &LaunchTemplate, tags: &[pb::GivenTag]) -> Accepted<()> {
     let mut left = template.tags.clone();
     left.retain(|key, value| !super::permission::is_removed(key, value, tags));
@@ -199,7 +202,8 @@ pub(crate) fn new_template(
     })
 }
 
-/// Version 1 with these contents, which inherit from the source version.
+/// Validates the given data and builds a version numbered 1. Fields that are not given are inherited from the source
+/// version, if there is one.
 fn new_version(
     (given, source): (pb::LaunchTemplateData, Option<&Version>),
     description: Option<&str>,
@@ -241,7 +245,8 @@ fn new_version(
     })
 }
 
-/// An `ImageId` with its parameter resolved. A value that is not an AMI id may be a secret, so it is never shown.
+/// Resolves an `ImageId` that names a Systems Manager parameter. A value that is not an AMI id may be a secret, so
+/// errors never quote it.
 fn image_id(text: &str, read: ReadParameter<'_>) -> Result<String, ApiError> {
     let Some(reference) = text.strip_prefix(image::ALIAS) else { return Ok(text.to_owned()) };
     let value = match image::public_name(reference) {
@@ -265,7 +270,7 @@ fn own_tags(specifications: &[pb::TagSpecification]) -> Result<BTreeMap<String, 
     data::tags(specifications.iter().flat_map(|one| &one.tags).map(|tag| (tag.key(), tag.value())))
 }
 
-/// The error code and message for a version that cannot be deleted.
+/// Returns the error code and message if a version cannot be deleted, or `None` if it can.
 fn obstacle(template: &LaunchTemplate, number: u32, view: &State) -> Option<(&'static str, String)> {
     if !template.versions.contains_key(&number) {
         return Some((
@@ -281,7 +286,8 @@ fn obstacle(template: &LaunchTemplate, number: u32, view: &State) -> Option<(&'s
     check_unused(template, Some(number), view).err().map(|error| ("unexpectedError", error.message))
 }
 
-/// Rejects a change after which a group that follows `$Latest` or `$Default` could no longer launch machines.
+/// Rejects a change that would leave an Auto Scaling group that follows `$Latest` or `$Default` unable to launch
+/// machines.
 fn check_groups(
     template: &LaunchTemplate,
     change: &Edit,
@@ -309,7 +315,7 @@ fn receipt(token: &str, request: &impl Portable) -> Option<Receipt> {
     (!token.is_empty()).then(|| Receipt { token: token.to_owned(), digest: digest() })
 }
 
-/// What an earlier request with the same client token created.
+/// Returns the resource that an earlier request with the same client token created, if there is one.
 fn repeated<'a, T>(
     receipt: Option<Receipt>,
     mut earlier: impl Iterator<Item = (&'a Option<Receipt>, T)>,

@@ -1,4 +1,4 @@
-//! Security groups as EC2's clients create and change them. A permission stands for one rule for each of its peers.
+//! Validates the EC2 API's security group requests. An EC2 permission expands to one rule for each of its peers.
 
 use std::borrow::Cow;
 
@@ -16,10 +16,10 @@ use crate::ec2::vpc::{Endpoint, Kind, Vpc};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// All ports, types or codes, as EC2 writes it.
+/// EC2's value for all ports, all ICMP types or all ICMP codes.
 const EVERY: i32 = -1;
 
-/// CreateSecurityGroup.
+/// Validates `CreateSecurityGroup`, and returns the new group's id.
 pub fn create_group(
     request: &pb::CreateSecurityGroupRequest,
     view: &State,
@@ -41,7 +41,7 @@ pub fn create_group(
     Ok((group.id.clone(), store(SecurityGroup { tags, ..group }, view)))
 }
 
-/// DeleteSecurityGroup.
+/// Validates `DeleteSecurityGroup`, and returns the group's id.
 pub fn delete_group(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<String> {
     let group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
     check_deletable(&group)?;
@@ -49,7 +49,8 @@ pub fn delete_group(request: &pb::DeleteSecurityGroupRequest, view: &State) -> A
     Ok((group.id.clone(), Command::DeleteSecurityGroup(group.id.clone())))
 }
 
-/// AuthorizeSecurityGroupIngress and AuthorizeSecurityGroupEgress: the group, and the rules that it gets.
+/// Validates `AuthorizeSecurityGroupIngress` or `AuthorizeSecurityGroupEgress`, and returns the group's id and the
+/// added rules.
 pub fn authorize(
     request: &pb::ChangeRulesRequest,
     direction: Direction,
@@ -69,7 +70,7 @@ pub fn authorize(
     Ok(((group.id.clone(), added), store(group, view)))
 }
 
-/// RevokeSecurityGroupIngress and RevokeSecurityGroupEgress.
+/// Validates `RevokeSecurityGroupIngress` or `RevokeSecurityGroupEgress`.
 pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &State) -> Accepted<()> {
     let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
     if request.rule_ids.is_empty() {
@@ -85,7 +86,7 @@ pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &Sta
     Ok(((), store(group, view)))
 }
 
-/// ModifySecurityGroupRules. A rule keeps its id and its tags.
+/// Validates `ModifySecurityGroupRules`. A modified rule keeps its id and its tags.
 pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Accepted<()> {
     let mut group = known(Some(request.group_id()), None, view)?.into_owned();
     for update in &request.security_group_rules {
@@ -120,7 +121,7 @@ pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Ac
     Ok(((), store(group, view)))
 }
 
-/// UpdateSecurityGroupRuleDescriptionsIngress and UpdateSecurityGroupRuleDescriptionsEgress.
+/// Validates `UpdateSecurityGroupRuleDescriptionsIngress` or `UpdateSecurityGroupRuleDescriptionsEgress`.
 pub fn set_descriptions(
     request: &pb::UpdateRuleDescriptionsRequest,
     direction: Direction,
@@ -141,7 +142,7 @@ pub fn set_descriptions(
     Ok(((), store(group, view)))
 }
 
-/// The group that a request names by id, or by name in the default VPC.
+/// Returns the security group that a request names by id, or by name in the default VPC.
 pub fn known<'a>(
     id: Option<&str>,
     name: Option<&str>,
@@ -151,20 +152,21 @@ pub fn known<'a>(
     if given.is_empty() {
         return Err(ApiError::invalid("The request must contain the parameter GroupName or GroupId"));
     }
-    // A name is no id, and an id no name.
+    // The lookup accepts an id or a name, so check that it matched the one that the caller gave.
     let found = view.group_or_default(given);
     found.filter(|group| given == if id.is_some() { &group.id } else { &group.name }).ok_or_else(|| {
         ApiError::new(Exception::GroupNotFound, format!("The security group '{given}' does not exist"))
     })
 }
 
-/// Whether a DeleteTags request with these tags removes this one.
+/// Returns whether a `DeleteTags` request with `tags` removes the tag with this key and value.
 pub(super) fn is_removed(key: &str, value: &str, tags: &[pb::GivenTag]) -> bool {
     let mut given = tags.iter().filter(|tag| tag.key() == key);
     tags.is_empty() || given.any(|tag| tag.value.as_deref().is_none_or(|given| given == value))
 }
 
-/// Stores the next generation of a group. The default group gets a record with the first rule that names it.
+/// Returns the command that stores the next generation of a group. If a rule refers to the default group and that is
+/// not stored yet, the command stores it too.
 pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
     let put = |group: SecurityGroup| {
         Command::PutSecurityGroup(Box::new(SecurityGroup { generation: group.generation + 1, ..group }))
@@ -177,7 +179,8 @@ pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
     put(group)
 }
 
-/// A group called `default` that a user created before the default VPC had one can still be deleted.
+/// Rejects the deletion of a VPC's default security group. A group named `default` that a user created before the
+/// default VPC had one can still be deleted.
 pub(super) fn check_deletable(group: &SecurityGroup) -> Result<(), ApiError> {
     if group.name == DEFAULT_GROUP && (group.vpc_id.is_some() || crate::ec2::subnet::is_default(&group.id)) {
         let text = format!("The default security group {} cannot be deleted.", group.id);
@@ -206,7 +209,7 @@ pub(super) fn addresses(cidr: &str) -> Result<Peer, ApiError> {
     peer.ok_or_else(|| ApiError::invalid(format!("CIDR block {cidr} is malformed")))
 }
 
-/// An error by the name that EC2 has for it.
+/// Replaces the exception `ours` with its EC2 equivalent `theirs`. Other errors are unchanged.
 fn as_ec2(refusal: ApiError, ours: Exception, theirs: Exception) -> ApiError {
     let exception = if refusal.exception == ours { theirs } else { refusal.exception };
     ApiError { exception, ..refusal }
@@ -234,7 +237,7 @@ fn position(rules: &[Rule], rule: &Rule) -> Result<usize, ApiError> {
     })
 }
 
-/// The permissions of a request, with the one that its own members make.
+/// Returns the request's list of permissions, plus the one that its top-level protocol, port and CIDR fields describe.
 fn permissions(request: &pb::ChangeRulesRequest) -> Vec<pb::Permission> {
     let range = |cidr: &String| pb::PermittedRange { cidr_ip: Some(cidr.clone()), description: None };
     let alone = request.protocol.as_ref().map(|protocol| pb::Permission {
@@ -305,7 +308,8 @@ fn prefix_list(id: &str, view: &State) -> Result<Peer, ApiError> {
     Err(error(Ec2Error::PrefixListNotFound, format!("The prefix list ID '{id:.64}' does not exist")))
 }
 
-/// A rule for this traffic with anybody. For ICMP, the two numbers are the type and the code.
+/// Parses a protocol and port range into a rule whose peer is `0.0.0.0/0`. For ICMP, the two numbers are the type and
+/// the code.
 fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, ApiError> {
     let protocol = match protocol.to_ascii_lowercase().as_str() {
         "6" | "tcp" => Protocol::Tcp,
@@ -326,7 +330,7 @@ fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, A
     let port = |number: i32| u16::try_from(number).map_err(|_| invalid());
     let mut rule = Rule { protocol, ..Rule::everything() };
     match (protocol, from, to) {
-        // Ports mean nothing for all protocols.
+        // Ports are ignored for the protocol `-1` (all). ICMP without a type matches every message.
         (Protocol::Any, ..) | (Protocol::Icmp, None | Some(EVERY), None | Some(EVERY)) => {}
         (Protocol::Icmp, Some(kind), code) => {
             let code = code.filter(|code| *code != EVERY).map(byte).transpose()?;

@@ -1,4 +1,4 @@
-//! EC2's tags, which may have any printable character, on every resource that has them.
+//! Validates tags on every EC2 resource that has them. EC2 tags may contain any printable character.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,16 +22,16 @@ const VALUE_LENGTH: usize = 256;
 
 type Tags = BTreeMap<String, String>;
 
-/// What a request does with its tags.
+/// The kind of tag change that a request makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edit {
-    /// CreateTags.
+    /// Adds or overwrites tags (`CreateTags`).
     Put,
-    /// DeleteTags.
+    /// Removes tags (`DeleteTags`).
     Remove,
 }
 
-/// CreateTags and DeleteTags, of all resources or none.
+/// Validates `CreateTags` or `DeleteTags`. The change is atomic across all the resources.
 pub fn edit(edit: Edit, ids: &[String], given: &[pb::GivenTag], catalog: &Catalog<'_>) -> Decided<()> {
     if ids.len() > IDS_PER_REQUEST || given.len() > IDS_PER_REQUEST {
         return Err(ApiError::invalid(format!(
@@ -71,7 +71,7 @@ pub fn edit(edit: Edit, ids: &[String], given: &[pb::GivenTag], catalog: &Catalo
     Ok(((), if commands.len() > 1 { Some(Command::Together(commands)) } else { commands.pop() }))
 }
 
-/// The security group that has this id, or a rule with it.
+/// Returns the security group with this id or, for a rule id, the group that contains the rule.
 pub fn group_of(id: &str, view: &State) -> Option<SecurityGroup> {
     if !id.starts_with("sgr-") {
         return view.group_or_default(id).filter(|group| group.id == id).map(|group| group.into_owned());

@@ -1,4 +1,4 @@
-//! VPCs, and the steps that the operations on all their resources share.
+//! Validates VPC requests, and holds the validation steps that all VPC resources share.
 
 use berth_proto::ec2::v1 as pb;
 
@@ -23,13 +23,14 @@ pub mod usage;
 
 /// Source: EC2 API, `ClientToken`.
 const TOKEN_LENGTH: usize = 64;
-/// The sizes of VPCs and subnets. Source: VPC user guide.
+/// The allowed prefix lengths of VPCs and subnets. Source: VPC user guide.
 const PREFIXES: core::ops::RangeInclusive<u8> = 16..=28;
-/// "This network", loopback, link-local, multicast and reserved addresses.
+/// The reserved IPv4 ranges: "this network", loopback, link-local, multicast and future use.
 const RESERVED: [([u8; 4], u8); 4] =
     [([0, 0, 0, 0], 8), ([127, 0, 0, 0], 8), ([169, 254, 0, 0], 16), ([224, 0, 0, 0], 3)];
 
-/// CreateVpc: the VPC, with its main route table, its default network ACL and its default security group.
+/// Validates `CreateVpc`, which also creates the VPC's main route table, default network ACL and default security
+/// group.
 pub fn create(
     request: &pb::CreateVpcRequest,
     catalog: &Catalog<'_>,
@@ -65,7 +66,7 @@ pub fn create(
     Ok((vpc, Some(Command::Together(vec![resources, Command::PutSecurityGroup(Box::new(group))]))))
 }
 
-/// DeleteVpc.
+/// Validates `DeleteVpc`.
 pub fn delete(request: &pb::DeleteVpcRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     check_not_default(&vpc.id)?;
@@ -76,7 +77,7 @@ pub fn delete(request: &pb::DeleteVpcRequest, catalog: &Catalog<'_>, _: &mut Adm
     Ok(((), Some(Command::Together(resources.into_iter().chain(group).collect()))))
 }
 
-/// ModifyVpcAttribute.
+/// Validates `ModifyVpcAttribute`.
 pub fn modify(
     request: &pb::ModifyVpcAttributeRequest,
     catalog: &Catalog<'_>,
@@ -89,7 +90,7 @@ pub fn modify(
     put((), vpc, catalog)
 }
 
-/// AssociateVpcCidrBlock: the VPC, the association and the block.
+/// Validates `AssociateVpcCidrBlock`, and returns the VPC id, the association id and the CIDR block.
 pub fn associate_cidr(
     request: &pb::AssociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
@@ -116,7 +117,7 @@ pub fn associate_cidr(
     put((vpc.id.clone(), id, cidr), vpc, catalog)
 }
 
-/// DisassociateVpcCidrBlock: the VPC, the association and the block.
+/// Validates `DisassociateVpcCidrBlock`, and returns the VPC id, the association id and the CIDR block.
 pub fn disassociate_cidr(
     request: &pb::DisassociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
@@ -167,7 +168,7 @@ pub(super) fn command(put: Vec<Resource>, delete: Vec<String>, catalog: &Catalog
     Command::Vpc(Box::new(vpc::Command { put, delete, zones }))
 }
 
-/// A resource with a new id and the tags of its request.
+/// Builds a resource with a new id and the tags from its request.
 fn new<T: Kind>(
     spec: T,
     tags: &[pb::TagSpecification],
@@ -180,7 +181,8 @@ fn new<T: Kind>(
     Ok(Resource { tags: tag::specified(tags, T::TYPE)?, ..Resource::new(new_id(T::PREFIX, admission), spec) })
 }
 
-/// The resource that an earlier request with this client token created. `is_same` compares their parameters.
+/// Returns the resource that an earlier request with this client token created. `is_same` checks that both requests
+/// have the same parameters.
 fn earlier<T: Kind>(
     token: &str,
     catalog: &Catalog<'_>,
@@ -211,7 +213,7 @@ fn put<S, T: Kind>(subject: S, resource: Resource<T>, catalog: &Catalog<'_>) -> 
     Ok((subject, Some(command(vec![resource.untyped()], Vec::new(), catalog))))
 }
 
-/// Deletes resources that nothing else needs.
+/// Returns the command that deletes these resources, or an error if one is a default resource or has a dependent.
 fn remove(ids: Vec<String>, catalog: &Catalog<'_>) -> Decided<()> {
     for id in &ids {
         check_not_default(id)?;
@@ -252,7 +254,7 @@ fn set(value: &mut bool, given: Option<&pb::AttributeBooleanValue>) {
     *value = given.and_then(|given| given.value).unwrap_or(*value);
 }
 
-/// The first of `allowed` is the default.
+/// Returns the entry of `allowed` that matches `given`, ignoring case. An empty `given` selects the first entry.
 fn one_of(name: &str, given: &str, allowed: &[&'static str]) -> Result<&'static str, ApiError> {
     let found = allowed.iter().find(|value| given.is_empty() || value.eq_ignore_ascii_case(given));
     found.copied().ok_or_else(|| {
@@ -260,7 +262,7 @@ fn one_of(name: &str, given: &str, allowed: &[&'static str]) -> Result<&'static 
     })
 }
 
-/// As on AWS, `10.0.0.7/16` means `10.0.0.0/16`.
+/// Parses a CIDR block. As on AWS, host bits are cleared: `10.0.0.7/16` means `10.0.0.0/16`.
 fn cidr(text: &str) -> Result<Cidr, ApiError> {
     let parse = || {
         let (address, prefix) = text.split_once('/')?;

@@ -1,4 +1,4 @@
-//! Finds launch templates, and the groups that use them.
+//! Finds launch templates, and the Auto Scaling groups that use them.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub fn version<'a>(template: &'a LaunchTemplate, selector: &str) -> Result<&'a A
     })
 }
 
-/// The groups that launch machines from a template, and the version that each selects.
+/// Returns the Auto Scaling groups that launch machines from a template, each with its version selector.
 pub fn users<'a>(id: &'a str, view: &'a State) -> impl Iterator<Item = (&'a Group, &'a str)> {
     view.asg().groups().filter(|group| !group.is_deleting).filter_map(move |group| {
         let used = group.template.as_ref().filter(|used| used.id == id)?;
@@ -53,7 +53,7 @@ pub fn users<'a>(id: &'a str, view: &'a State) -> impl Iterator<Item = (&'a Grou
     })
 }
 
-/// Checks that no group uses the template or, with `number`, names that version.
+/// Checks that no Auto Scaling group uses the template or, if `number` is given, names that version.
 pub(crate) fn check_unused(
     template: &LaunchTemplate,
     number: Option<u32>,

@@ -1,6 +1,7 @@
-//! Tasks in VPCs: which subnet a task is in, which address it gets, and whom a CIDR block in a rule means.
+//! Tasks in VPCs: choosing a task's subnet and address, and resolving the CIDR blocks of security group rules to
+//! addresses.
 //!
-//! No two tasks of a region that have not stopped have the same address, whatever their VPCs.
+//! Tasks that have not stopped have unique addresses within a region, even across VPCs.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -19,10 +20,12 @@ use crate::state::State;
 #[cfg(test)]
 mod tests;
 
-/// Addresses at the start of a subnet that no task gets. Nor does it get the last. Source: VPC user guide, "Subnet CIDR blocks".
+/// The number of addresses at the start of a subnet that no task gets. The subnet's last address is reserved too.
+/// Source: VPC user guide, "Subnet CIDR blocks".
 const RESERVED: u32 = 4;
 
-/// The subnet that a task is in. None for a task without an interface of its own, and for subnet ids from elsewhere.
+/// Returns the subnet that a task is in. Returns `None` if the task has no `awsvpc` configuration, or only subnet ids
+/// that Berth did not issue.
 pub fn subnet_of(view: &State, task: &Task) -> Option<SubnetInfo> {
     match &task.scheduling.interface {
         Some(interface) => vpc::subnet(view, &interface.subnet_id),
@@ -30,7 +33,8 @@ pub fn subnet_of(view: &State, task: &Task) -> Option<SubnetInfo> {
     }
 }
 
-/// The interface of a task that is being placed. None for an ordinary task of the default VPC.
+/// Builds the network interface for a task that is being placed. Returns `None` if the task needs no VPC support, as in
+/// an unmodified default subnet.
 pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
     let subnet = special_subnet(view, task)?;
     let source = match subnet.cidr.filter(|_| !subnet.is_default_vpc) {
@@ -47,12 +51,13 @@ pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
     Some(Interface { vpc_id, subnet_id: subnet.id, cidr: subnet.cidr, source })
 }
 
-/// Whether a task needs an agent that knows VPCs.
+/// Returns whether a task needs an agent that supports VPCs.
 pub(crate) fn needs_vpc_support(view: &State, task: &Task) -> bool {
     special_subnet(view, task).is_some()
 }
 
-/// Why new tasks of a subnet get addresses from the task network and not from `cidr`, the subnet's block.
+/// Returns the reason why a subnet's new tasks must get addresses from the task network instead of the subnet's block
+/// `cidr`, or `None` if they can use `cidr`.
 pub fn overlap(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
     let whole = vpc_block(view, vpc_id, cidr).unwrap_or(cidr);
     if !is_private(whole) {
@@ -65,13 +70,14 @@ pub fn overlap(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
     (other != vpc_id).then(|| format!("The VPC's block {whole} is in use by tasks of {other}."))
 }
 
-/// The block of a VPC that contains another block.
+/// Returns the VPC's CIDR block that contains `inner`.
 pub fn vpc_block(view: &State, vpc_id: &str, inner: Block) -> Option<Block> {
     view.vpcs().get::<Vpc>(vpc_id)?.cidrs.iter().map(|(_, cidr)| *cidr).find(|cidr| cidr.holds(inner))
 }
 
-/// The addresses that a block means in a rule of a VPC's group: the tasks of the subnets that it contains, and the block
-/// itself unless it names subnets of the VPC and hosts use the same addresses. `vpc_id` is empty for the default VPC.
+/// Resolves the CIDR block of a security group rule to the addresses that it matches: the tasks of the VPC's subnets
+/// that lie within the block, and the block itself. The block itself is left out if it covers subnets of the VPC and
+/// also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
 pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     let mut subnets = view.vpcs().all::<Subnet>();
     if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.holds(cidr))) {
@@ -88,12 +94,13 @@ pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     members.chain(literal).collect()
 }
 
-/// Whether a block is part of a VPC, and hosts use the same addresses.
+/// Returns whether a block is part of a VPC and also overlaps a network that hosts use.
 pub(crate) fn is_ambiguous(view: &State, vpc_id: &str, block: Block) -> bool {
     vpc_block(view, vpc_id, block).is_some() && host_network(view, block).is_some()
 }
 
-/// The security groups of tasks with this configuration: in a created VPC, its default group if none are named.
+/// Returns the security groups of tasks with this configuration. In a VPC other than the default one, naming no group
+/// selects that VPC's default group.
 pub fn groups(view: &State, given: &pb::AwsVpcConfiguration) -> Vec<String> {
     let vpc_id = vpc::vpc_of_subnets(view, given.subnets.iter().map(String::as_str));
     if given.security_groups.is_empty() && vpc_id != vpc::default_vpc_id(view) {
@@ -109,7 +116,8 @@ fn special_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
     choose_subnet(view, task).filter(|subnet| subnet.cidr.is_some() || !subnet.has_way_out)
 }
 
-/// One in the zone of the task's host. Tasks are spread over subnets that fit equally well.
+/// Chooses one of a task's subnets, preferring those in the zone of the task's host. Ties are broken by task id, which
+/// spreads tasks over the subnets.
 fn choose_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
     let given = task.network.as_ref()?.subnets.iter().filter_map(|id| vpc::subnet(view, id));
     let host = view.instance(task.instance);
@@ -124,12 +132,12 @@ fn choose_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
     Some(ranked.swap_remove(at).1)
 }
 
-/// A network that hosts use and that overlaps a block.
+/// Returns a network that hosts use and that overlaps `block`, if there is one.
 fn host_network(view: &State, block: Block) -> Option<Block> {
     let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
     let mut lists = BTreeSet::new();
     for host in hosts {
-        // Older agents list no networks.
+        // Also check the host's own addresses and task block, because older agents do not list their networks.
         let own = host.network.iter().flat_map(|place| [Block::around(place.address, 32), place.block]);
         let mut own = own.chain(host.address.map(|address| Block::around(address, 32)));
         if let Some(network) = own.find(|network| network.overlaps(block)) {
@@ -141,14 +149,15 @@ fn host_network(view: &State, block: Block) -> Option<Block> {
     listed.find(|network: &Block| network.overlaps(block))
 }
 
-/// The tasks that have or had an address of a block, by address.
+/// Returns the tasks that have or had an address in `block`, ordered by address.
 fn holders(view: &State, block: Block) -> impl Iterator<Item = &Task> {
     let from = view.index.tasks_by_address.range((block.first(), TaskId::new(0))..);
     let within = from.take_while(move |(address, _)| block.contains(*address));
     within.filter_map(move |(_, id)| view.task(*id).map(AsRef::as_ref))
 }
 
-/// The search starts at a place that follows from the task's id, so an address is seldom given again soon.
+/// Finds a free address in a subnet. The search starts at an offset derived from the task id, so a released address is
+/// rarely reused soon.
 fn free_address(view: &State, cidr: Block, task: TaskId) -> Option<Ipv4Addr> {
     let count = u32::try_from(cidr.len()).ok()?.checked_sub(RESERVED + 1).filter(|count| *count > 0)?;
     let start = u32::try_from(task.number() % u128::from(count)).ok()?;

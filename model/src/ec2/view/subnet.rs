@@ -1,4 +1,4 @@
-//! Where the tasks and machines of a subnet may be.
+//! Maps subnets to the zones and hosts where their tasks and machines may be placed.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::Constraint;
 use crate::state::State;
 
-/// The placement constraint of a task's subnets. Ids from elsewhere imply none, unless a created subnet is among them.
+/// Returns the placement constraint that a task's subnets imply. If an id was not issued by Berth there is no
+/// constraint, unless a user-created subnet is also listed.
 pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constraint> {
     let subnets = &network?.awsvpc_configuration.as_ref()?.subnets;
     if subnets.iter().any(|id| is_created(id)) {
@@ -23,21 +24,22 @@ pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constrai
     (!zones.is_empty()).then(|| Constraint::MemberOf(expression(zones)))
 }
 
-/// The zone of a subnet, by the name that it was created with.
+/// Returns a subnet's zone, under the name that the subnet was created with.
 pub fn zone_name(view: &State, id: &str) -> Option<String> {
     zone(id)
         .or_else(|| Some(view.vpcs().get::<Subnet>(id)?.zone.clone()))
         .or_else(|| Some(format!("{}{}", view.scope().region, spare_letter(id)?)))
 }
 
-/// Whether a subnet is in another VPC than the default one.
+/// Returns whether a subnet is in a VPC other than the default VPC.
 pub fn is_of_created_vpc(view: &State, id: &str) -> bool {
     view.vpcs().get::<Subnet>(id).is_some_and(|subnet| !is_default(&subnet.vpc_id))
 }
 
-/// Whether a task of this subnet may run on this host.
+/// Returns whether a task in this subnet may run on this host.
 ///
-/// A subnet whose letter names no zone yet includes all hosts, and a host without a zone is in every created subnet.
+/// A subnet whose zone letter (the `a` of `us-east-1a`) has no zone yet includes all hosts. A host without a zone is in
+/// every user-created subnet.
 pub fn includes(view: &State, id: &str, host: &ContainerInstance) -> bool {
     let Some(name) = zone_name(view, id) else { return false };
     if name == host.zone() || (is_created(id) && host.zone().is_empty()) {
@@ -48,7 +50,7 @@ pub fn includes(view: &State, id: &str, host: &ContainerInstance) -> bool {
     named.is_none_or(|zone| zone == host.zone() || stands_in(view, host, &name, zone))
 }
 
-/// What [`Constraint::InSubnets`] comes to now, for the explanation of a placement.
+/// Describes the zones that a [`Constraint::InSubnets`] currently resolves to, for placement explanations.
 pub fn explain(view: &State, ids: &[String]) -> String {
     let actual = |name: String| {
         let letter = letter(&name, &view.scope().region);
@@ -62,7 +64,8 @@ pub fn explain(view: &State, ids: &[String]) -> String {
     }
 }
 
-/// Whether a group launched the host for the zone `name`, because its driver does not offer `zone`.
+/// Returns whether the host substitutes for one in `zone`: its Auto Scaling group lists the zone's EC2 name `name`, but
+/// the group's driver does not offer `zone`.
 fn stands_in(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
     let group = host.attribute(GROUP_ATTRIBUTE).and_then(|group| view.asg().group(group));
     let group = group.filter(|group| group.zones.iter().any(|own| own == name));

@@ -11,33 +11,29 @@ mod dependents;
 pub use catalog::Catalog;
 pub(crate) use dependents::dependent;
 
-/// A subnet.
+/// A summary of a subnet, for other services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubnetInfo {
-    /// Its id.
     pub id: String,
-    /// Its VPC.
     pub vpc_id: String,
-    /// Whether that is the default VPC.
+    /// Whether the subnet is in the default VPC.
     pub is_default_vpc: bool,
-    /// None for the default subnet of a zone.
+    /// The subnet's CIDR block. `None` for the default subnet of a zone.
     pub cidr: Option<Cidr>,
-    /// Its zone as hosts call it. Empty while the region has fewer zones than its letter needs.
+    /// The zone name that hosts use. Empty while the subnet's zone letter (the `a` of `us-east-1a`) has no zone.
     pub zone: String,
-    /// Its zone as it was given, such as `us-east-1a`.
+    /// The zone name that the subnet was created with, such as `us-east-1a`.
     pub zone_name: String,
-    /// Whether it has an active default route, and a network ACL that allows traffic.
+    /// Whether the subnet has an active default route, and a network ACL that allows traffic.
     pub has_way_out: bool,
 }
 
-/// A VPC.
+/// A summary of a VPC, for other services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VpcInfo {
-    /// Its id.
     pub id: String,
-    /// Whether it is the default VPC.
     pub is_default: bool,
-    /// The primary one first. Empty for the default VPC, whose range is a setting of the controllers.
+    /// The CIDR blocks, primary first. Empty for the default VPC, whose range is a controller setting.
     pub cidrs: Vec<Cidr>,
 }
 
@@ -46,12 +42,12 @@ pub fn default_vpc_id(view: &State) -> String {
     default_id("vpc", view)
 }
 
-/// The id of the default VPC's own resource with this prefix.
+/// Returns the id of the default VPC's built-in resource with this type prefix, such as `rtb` or `igw`.
 pub fn default_id(prefix: &str, view: &State) -> String {
     ids::id(prefix, &view.scope().region)
 }
 
-/// A VPC that exists.
+/// Returns the VPC with this id, or `None` if it does not exist.
 pub fn vpc(view: &State, id: &str) -> Option<VpcInfo> {
     let is_default = id == default_vpc_id(view);
     let stored = view.vpcs().get::<Vpc>(id);
@@ -59,7 +55,7 @@ pub fn vpc(view: &State, id: &str) -> Option<VpcInfo> {
     (is_default || stored.is_some()).then(|| VpcInfo { id: id.to_owned(), is_default, cidrs })
 }
 
-/// A subnet that exists. An id from elsewhere names none.
+/// Returns the subnet with this id, or `None` if it does not exist or Berth did not issue the id.
 pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
     let (region, letters) = (&view.scope().region, view.vpcs().letters());
     let stored = view.vpcs().get::<Subnet>(id);
@@ -86,25 +82,25 @@ pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
     })
 }
 
-/// The subnets that were created in a VPC, by id. Default subnets are not among them.
+/// Returns the user-created subnets of a VPC, ordered by id. Default subnets are not included.
 pub fn subnets_in(view: &State, vpc_id: &str) -> Vec<SubnetInfo> {
     let created = view.vpcs().all::<Subnet>().filter(|(_, it)| it.vpc_id == vpc_id && it.cidr.is_some());
     created.filter_map(|(id, _)| subnet(view, id)).collect()
 }
 
-/// The VPC of the first of these subnets that exists, or else the default VPC.
+/// Returns the VPC of the first of these subnets that exists, or else the default VPC.
 pub fn vpc_of_subnets<'a>(view: &State, ids: impl IntoIterator<Item = &'a str>) -> String {
     let stored = ids.into_iter().find_map(|id| view.vpcs().get::<Subnet>(id));
     stored.map_or_else(|| default_vpc_id(view), |subnet| subnet.vpc_id.clone())
 }
 
-/// The VPC of a security group that exists.
+/// Returns the id of a security group's VPC, or `None` if the group does not exist.
 pub fn group_vpc(view: &State, security_group_id: &str) -> Option<String> {
     let group = view.group_or_default(security_group_id)?;
     Some(group.vpc_id.clone().unwrap_or_else(|| default_vpc_id(view)))
 }
 
-/// The id of a VPC's default security group. That of the default VPC has no record until it is changed.
+/// Returns the id of a VPC's default security group. The default VPC's group is not stored until it is first changed.
 pub fn default_group(view: &State, vpc_id: &str) -> String {
     match view.vpcs().get::<Vpc>(vpc_id).filter(|vpc| !vpc.cidrs.is_empty()) {
         Some(vpc) => vpc.default_group.clone(),
@@ -115,7 +111,7 @@ pub fn default_group(view: &State, vpc_id: &str) -> String {
     }
 }
 
-/// Whether a route of this VPC to this gateway is active.
+/// Returns whether a route to `gateway` is active in this VPC: the gateway exists and belongs to the VPC.
 pub fn is_active(view: &State, vpc_id: &str, gateway: &str) -> bool {
     let tables = view.vpcs();
     match (tables.get::<InternetGateway>(gateway), tables.get::<NatGateway>(gateway)) {
@@ -128,13 +124,14 @@ pub fn is_active(view: &State, vpc_id: &str, gateway: &str) -> bool {
 // === impl State ===
 
 impl State {
-    /// The records of VPCs and their resources.
+    /// Returns the stored VPCs and their resources.
     pub fn vpcs(&self) -> &Tables {
         &self.vpcs
     }
 }
 
-/// What has no record is of the default VPC and unchanged, and so allows everything.
+/// Returns whether a subnet has an active default route and a network ACL that allows traffic. A route table or ACL
+/// that is not stored is an unchanged default, which allows everything.
 fn has_way_out(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
     let tables = view.vpcs();
     let own = subnet.and_then(|subnet| subnet.table.as_ref());

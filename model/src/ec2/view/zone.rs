@@ -8,24 +8,25 @@ use crate::ec2::zone::{Letters, letter};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::State;
 
-/// Stacks take up to three zones without asking how many there are.
+/// The zone letters that are always listed, because CloudFormation stacks use up to three zones without checking how
+/// many exist.
 const ALWAYS_LISTED: [char; 3] = ['a', 'b', 'c'];
 
-/// The zones of hosts, machines, drivers and groups.
+/// A region's availability zones, collected from its hosts, machines, drivers and Auto Scaling groups.
 pub struct Zones {
     region: String,
-    /// As hosts call them.
+    /// The zone names that hosts use.
     actual: BTreeSet<String>,
-    /// The recorded letters, and those that the other zones would get now.
+    /// The stored zone letters, plus those that would be assigned to the zones that have none yet.
     letters: Letters,
-    /// Whether all zones will come from groups, whose machines then have names such as `us-east-1a`.
+    /// Whether all zones will come from Auto Scaling groups, whose machines then have zone names such as `us-east-1a`.
     follows_groups: bool,
 }
 
 // === impl Zones ===
 
 impl Zones {
-    /// Scans the hosts of a region.
+    /// Collects a region's zones. This scans all of its hosts.
     pub fn new(view: &State, drivers: &Drivers) -> Self {
         let region = view.scope().region.clone();
         let machines: BTreeSet<&str> = view.asg().machines().map(|machine| machine.id.as_str()).collect();
@@ -48,44 +49,46 @@ impl Zones {
         Self { region, actual, letters, follows_groups }
     }
 
-    /// The zones as hosts call them, sorted.
+    /// Returns the zone names that hosts use, sorted.
     pub fn actual(&self) -> &BTreeSet<String> {
         &self.actual
     }
 
-    /// Which zone each letter names.
+    /// Returns the mapping from zone letters (the `a` of `us-east-1a`) to zones.
     pub fn letters(&self) -> &Letters {
         &self.letters
     }
 
-    /// The letters that DescribeAvailabilityZones lists.
+    /// Returns the letters of the zones that `DescribeAvailabilityZones` lists.
     pub fn listed(&self) -> BTreeSet<char> {
         let in_use = self.letters.iter().filter(|(_, zone)| self.actual.contains(*zone));
         in_use.map(|(letter, _)| letter).chain(ALWAYS_LISTED).collect()
     }
 
-    /// The letter of a zone, given by either of its names.
+    /// Returns a zone's letter, given its EC2 name (`us-east-1a`) or the name that hosts use.
     pub fn letter_of(&self, zone: &str) -> Option<char> {
         letter(zone, &self.region).or_else(|| self.letters.of(zone))
     }
 
-    /// Whether this is a name of a zone. Every letter of the region is one.
+    /// Returns whether `zone` is a valid zone name. The region's name followed by any letter is valid.
     pub fn exists(&self, zone: &str) -> bool {
         self.letter_of(zone).is_some() || self.actual.contains(zone)
     }
 
-    /// The name of a zone in the EC2 API, given either of its names.
+    /// Returns a zone's EC2 name (`us-east-1a`), given that name or the name that hosts use.
     pub fn name_of(&self, zone: &str) -> String {
         self.letter_of(zone).map_or_else(|| zone.to_owned(), |letter| format!("{}{letter}", self.region))
     }
 
-    /// The ids of the default subnets: one for each zone and, `with_spares`, one for each listed letter without a zone.
+    /// Returns the ids of the default subnets: one for each zone and, if `with_spares` is set, one for each listed zone
+    /// letter that has no zone.
     pub(super) fn default_subnets(&self, with_spares: bool) -> Vec<String> {
         let mut ids: Vec<String> = self.actual.iter().map(|zone| subnet::id("subnet", zone)).collect();
         for letter in ALWAYS_LISTED {
             match self.letters.zone(letter) {
                 Some(zone) if self.actual.contains(zone) => {}
-                // Its id will not change when the first machine is launched in it.
+                // Derive the id from the EC2 zone name, so that it does not change when the first machine is launched
+                // in the zone.
                 None if self.follows_groups => {
                     ids.push(subnet::id("subnet", &format!("{}{letter}", self.region)));
                 }

@@ -8,18 +8,18 @@ use super::{
 use crate::core::error::{ApiError, Ec2Error, Exception};
 use crate::ec2::limits;
 
-/// A type of resource.
+/// A type of VPC resource.
 pub trait Kind: Clone + Into<Spec> {
-    /// What its ids begin with.
+    /// The id prefix of this resource type, such as `subnet`.
     const PREFIX: &'static str;
-    /// Its name in ARNs and tag specifications.
+    /// The type's name in ARNs and tag specifications.
     const TYPE: &'static str;
     /// The error for an id that does not exist.
     const MISSING: Exception;
-    /// How many a region may have.
+    /// The maximum number of resources of this type in a region.
     const LIMIT: usize;
 
-    /// The content, if it is of this type.
+    /// Returns the value inside `spec` if it is of this type.
     fn of(spec: &Spec) -> Option<&Self>;
 
     /// The error for an id that does not exist.
@@ -30,21 +30,21 @@ pub trait Kind: Clone + Into<Spec> {
 
 macro_rules! kinds {
     ($($kind:ident $prefix:literal $name:literal $missing:expr, $limit:expr;)+) => {
-        /// The content of a resource of any type.
+        /// The type-specific fields of a VPC resource of any type.
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         pub enum Spec {
             $($kind($kind)),+
         }
 
         impl Spec {
-            /// See [`Kind::TYPE`].
+            /// Returns the resource type's name in ARNs and tag specifications. See [`Kind::TYPE`].
             pub fn resource_type(&self) -> &'static str {
                 match self {
                     $(Self::$kind(_) => $name),+
                 }
             }
 
-            /// The type that the prefix of an id stands for.
+            /// Returns the name of the resource type that an id's prefix identifies.
             pub fn type_of(id: &str) -> Option<&'static str> {
                 match id.split_once('-')?.0 {
                     $($prefix => Some($name),)+
@@ -52,7 +52,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The error for an id that does not exist, if its prefix is that of a type.
+            /// Returns the not-found error for an id, or `None` if its prefix identifies no VPC resource type.
             pub fn missing(id: &str) -> Option<ApiError> {
                 match id.split_once('-')?.0 {
                     $($prefix => Some($kind::missing(id)),)+
@@ -95,7 +95,7 @@ kinds! {
 // === impl Spec ===
 
 impl Spec {
-    /// The resources that cannot be deleted while it exists.
+    /// Returns the ids of the resources that this one depends on. They cannot be deleted while it exists.
     pub fn references(&self) -> Vec<&str> {
         let ids: Vec<&String> = match self {
             Self::Vpc(vpc) => vec![&vpc.main_table.target, &vpc.default_acl],
@@ -107,7 +107,7 @@ impl Spec {
             Self::InternetGateway(gateway) => gateway.vpc_id.iter().collect(),
             Self::NatGateway(gateway) => gateway.allocation_id.iter().chain([&gateway.subnet_id]).collect(),
             Self::Address(_) | Self::KeyPair(_) => Vec::new(),
-            // As on AWS, a route table can be deleted under an endpoint.
+            // An endpoint's route tables are not listed: as on AWS, they can be deleted while the endpoint uses them.
             Self::Endpoint(endpoint) => endpoint.subnets.iter().chain([&endpoint.vpc_id]).collect(),
         };
         ids.into_iter().map(String::as_str).collect()
@@ -117,7 +117,7 @@ impl Spec {
 // === impl Resource ===
 
 impl Resource {
-    /// Whether the two cannot both exist.
+    /// Returns whether the two resources cannot exist at the same time.
     pub fn conflicts_with(&self, other: &Self) -> bool {
         if self.id == other.id {
             return false;

@@ -1,4 +1,4 @@
-//! Pull-through cache rules.
+//! Validates requests for pull-through cache rules.
 
 use berth_proto::ecr::v1 as pb;
 
@@ -12,7 +12,7 @@ use crate::secretsmanager;
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// AWS's names for upstream registries, and how their hosts end. Source: ECR API.
+/// AWS's names for upstream registries, each with the suffix of its host names. Source: ECR API.
 const UPSTREAMS: [(&str, &str); 9] = [
     ("ecr", ".amazonaws.com"),
     ("ecr-public", "public.ecr.aws"),
@@ -25,7 +25,7 @@ const UPSTREAMS: [(&str, &str); 9] = [
     ("chainguard", "cgr.dev"),
 ];
 
-/// The rule with this prefix.
+/// Returns the pull-through cache rule with this prefix.
 pub fn find<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, ApiError> {
     region.ecr.cache_rules.get(prefix.trim_end_matches('/')).ok_or_else(|| {
         let message = format!("The pull through cache rule with the prefix '{prefix}' does not exist.");
@@ -33,7 +33,7 @@ pub fn find<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, ApiErr
     })
 }
 
-/// CreatePullThroughCacheRule. Unlike ECR, it accepts any registry as the upstream.
+/// Validates `CreatePullThroughCacheRule`. Unlike ECR, Berth accepts any registry as the upstream.
 pub fn create(
     request: &pb::CreatePullThroughCacheRuleRequest,
     region: &State,
@@ -71,7 +71,7 @@ pub fn create(
     Ok((response, Command::CreateCacheRule(rule).into()))
 }
 
-/// UpdatePullThroughCacheRule.
+/// Validates `UpdatePullThroughCacheRule`.
 pub fn update(
     request: &pb::UpdatePullThroughCacheRuleRequest,
     region: &State,
@@ -90,7 +90,7 @@ pub fn update(
     Ok((response, Command::UpdateCacheRule { prefix: rule.prefix.clone(), credential_arn }.into()))
 }
 
-/// DescribePullThroughCacheRules.
+/// Builds the response to `DescribePullThroughCacheRules`.
 pub fn describe(
     request: &pb::DescribePullThroughCacheRulesRequest,
     region: &State,
@@ -108,7 +108,7 @@ pub fn describe(
     })
 }
 
-/// DeletePullThroughCacheRule. The cached images stay.
+/// Validates `DeletePullThroughCacheRule`. Images that are already cached stay.
 pub fn delete(
     request: &pb::DeletePullThroughCacheRuleRequest,
     region: &State,
@@ -127,7 +127,7 @@ pub fn delete(
     Ok((response, Command::DeleteCacheRule(rule.prefix.clone()).into()))
 }
 
-/// A rule as the API shows it.
+/// Converts a pull-through cache rule to its API representation.
 pub fn render(rule: &CacheRule, region: &State) -> pb::PullThroughCacheRule {
     pb::PullThroughCacheRule {
         ecr_repository_prefix: Some(rule.prefix.clone()),

@@ -17,7 +17,7 @@ use crate::validate::Decided;
 const NO_SCANNER: &str =
     "No scanner is configured, so images are not scanned. Scan them before you push them.";
 
-/// Which image an identifier asks for. The digest counts if it has both.
+/// Converts an `ImageIdentifier` to a tag or digest reference. The digest wins if both are given.
 pub fn reference(id: &pb::ImageIdentifier) -> Result<Reference, pb::ImageFailure> {
     match (&id.image_digest, &id.image_tag) {
         (Some(digest), _) => name::digest(digest)
@@ -45,7 +45,7 @@ pub fn identify<'a>(
     Ok((digest, image))
 }
 
-/// An entry of `failures`.
+/// Builds an entry for the `failures` list of a response.
 pub fn failure(id: &pb::ImageIdentifier, code: &str, reason: impl ToString) -> pb::ImageFailure {
     pb::ImageFailure {
         image_id: Some(id.clone()),
@@ -54,12 +54,12 @@ pub fn failure(id: &pb::ImageIdentifier, code: &str, reason: impl ToString) -> p
     }
 }
 
-/// An identifier in a response.
+/// Builds an `ImageIdentifier` for a response.
 pub fn identifier(digest: &Digest, tag: Option<&String>) -> pb::ImageIdentifier {
     pb::ImageIdentifier { image_digest: Some(digest.to_string()), image_tag: tag.cloned() }
 }
 
-/// ListImages: one entry for each tag, and one for each untagged image.
+/// Builds the response to `ListImages`: one entry for each tag, and one for each untagged image.
 pub fn list(request: &pb::ListImagesRequest, region: &State) -> Result<pb::ListImagesResponse, ApiError> {
     let repository = find(request.registry_id(), request.repository_name(), region)?;
     let filter = request.filter.clone().unwrap_or_default();
@@ -76,7 +76,7 @@ pub fn list(request: &pb::ListImagesRequest, region: &State) -> Result<pb::ListI
     Ok(pb::ListImagesResponse { image_ids, next_token: page.next_token })
 }
 
-/// DescribeImages.
+/// Builds the response to `DescribeImages`.
 pub fn describe(
     request: &pb::DescribeImagesRequest,
     region: &State,
@@ -114,7 +114,7 @@ pub fn describe(
     })
 }
 
-/// ListImageReferrers.
+/// Builds the response to `ListImageReferrers`.
 pub fn referrers(
     request: &pb::ListImageReferrersRequest,
     region: &State,
@@ -129,7 +129,8 @@ pub fn referrers(
             && (types.is_empty()
                 || image.manifest.artifact_type.as_ref().is_some_and(|it| types.contains(it)))
     });
-    // Source: ECR API. With the largest annotations, a page still fits into a gRPC message.
+    // A page has at most 50 referrers (source: ECR API). Even with the largest annotations, that fits in a gRPC
+    // message.
     let bounds = crate::core::page::parse_up_to(50, request.next_token.as_deref(), request.max_results, 50)?;
     let page = bounds.cut(found, Order::Ascending, |(digest, _)| digest.to_string());
     let referrer = |(digest, Image { manifest, .. }): (&Digest, &Image)| pb::ImageReferrer {
@@ -146,7 +147,7 @@ pub fn referrers(
     })
 }
 
-/// BatchDeleteImage.
+/// Validates `BatchDeleteImage`.
 pub fn delete(
     request: &pb::BatchDeleteImageRequest,
     region: &State,
@@ -195,7 +196,8 @@ pub fn delete(
     Ok((response, Some(deletions).filter(|deletions| !deletions.is_empty()).map(command)))
 }
 
-/// StartImageScan and DescribeImageScanFindings, which always fail: an empty result would look like a clean image.
+/// Returns the error for `StartImageScan` and `DescribeImageScanFindings`. They always fail, because an empty result
+/// would look like a clean image.
 pub fn scan(id: Option<&pb::ImageIdentifier>, repository: &Repository, error: EcrError) -> ApiError {
     match existing(&id.cloned().unwrap_or_default(), repository) {
         Ok(_) => ApiError::new(error.into(), NO_SCANNER),
@@ -203,7 +205,7 @@ pub fn scan(id: Option<&pb::ImageIdentifier>, repository: &Repository, error: Ec
     }
 }
 
-/// Those of `doomed` that no surviving index lists.
+/// Filters `doomed`, the images to delete, down to those that no remaining index lists.
 pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) -> BTreeSet<Digest> {
     let mut survivors: Vec<&Image> =
         repository.visible().filter(|(digest, _)| !doomed.contains(digest)).map(|(_, image)| image).collect();
@@ -217,7 +219,7 @@ pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) ->
     doomed
 }
 
-/// The images with these identifiers, or all if there are none.
+/// Returns the images with these identifiers, or all images if `ids` is empty.
 pub(super) fn named_or_all<'a>(
     ids: &[pb::ImageIdentifier],
     repository: &'a Repository,
@@ -232,7 +234,7 @@ pub(super) fn named_or_all<'a>(
     Ok(images)
 }
 
-/// The test of a filter. No image is ever archived.
+/// Returns a predicate for a request's tag status and image status filters. No image is ever archived.
 pub(super) fn selector(tag_status: &str, status: &str) -> Result<impl Fn(&Image) -> bool + use<>, ApiError> {
     let is_tagged = match tag_status {
         "" | "ANY" => None,
@@ -281,7 +283,7 @@ fn delete_layers(texts: &[String], repository: &Repository) -> Decided<pb::Batch
     Ok((response, Some(digests).filter(|digests| !digests.is_empty()).map(command).map(Into::into)))
 }
 
-/// As on ECR, an index has the size of its largest image.
+/// Returns an image's size. As on ECR, an index has the size of its largest image.
 fn size(image: &Image, repository: &Repository) -> u64 {
     let own =
         |image: &Image| image.manifest.layers.values().fold(0, |sum: u64, size| sum.saturating_add(*size));

@@ -1,4 +1,4 @@
-//! Layers. Their bytes are the controller's business, so only what the state decides is here.
+//! Validates layer requests. The controller transfers the bytes, so only the checks against the state are here.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::ecr::{Command, Layer, Repository, view};
 use crate::state::State;
 use crate::validate::Decided;
 
-/// A layer whose bytes are in the blob store.
+/// Returns a layer whose bytes are in the blob store, or a not-found error.
 pub fn stored<'a>(repository: &'a Repository, digest: &Digest) -> Result<&'a Layer, ApiError> {
     repository.layer(digest).ok_or_else(|| not_found(&repository.name, digest))
 }
@@ -23,8 +23,8 @@ pub fn not_found(repository: &str, digest: &Digest) -> ApiError {
     ApiError::new(EcrError::LayersNotFound.into(), message)
 }
 
-/// The first step of BatchCheckLayerAvailability. A client that is told that a layer exists does not upload it, so a
-/// layer without references gets a new grace period unless most of the current one is left.
+/// Performs the first step of `BatchCheckLayerAvailability`. A client does not upload a layer that is reported as
+/// available, so a layer without references gets a new grace period unless most of the current one is left.
 pub fn touch(
     request: &pb::BatchCheckLayerAvailabilityRequest,
     region: &State,
@@ -44,7 +44,7 @@ pub fn touch(
     Ok(((), Some(digests).filter(|digests| !digests.is_empty()).map(touch)))
 }
 
-/// The response of BatchCheckLayerAvailability, as far as the state knows.
+/// Builds the response to `BatchCheckLayerAvailability` from the state alone.
 pub fn availability(
     request: &pb::BatchCheckLayerAvailabilityRequest,
     region: &State,

@@ -1,4 +1,4 @@
-//! Lifecycle policies and their previews.
+//! Validates requests for lifecycle policies and their previews.
 
 use berth_proto::ecr::v1 as pb;
 
@@ -15,10 +15,10 @@ use crate::ecr::{Image, Repository, Setting};
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// A preview is computed when it is read, so it is never in progress.
+/// The status of every lifecycle policy preview. A preview is computed when it is read, so it is never in progress.
 const COMPLETE: &str = "COMPLETE";
 
-/// PutLifecyclePolicy.
+/// Validates `PutLifecyclePolicy`.
 pub fn put(
     request: &pb::PutLifecyclePolicyRequest,
     region: &State,
@@ -33,7 +33,7 @@ pub fn put(
     configure(response, repository, Setting::Lifecycle(request.lifecycle_policy_text.clone()))
 }
 
-/// GetLifecyclePolicy.
+/// Builds the response to `GetLifecyclePolicy`.
 pub fn get(
     request: &pb::GetLifecyclePolicyRequest,
     region: &State,
@@ -45,7 +45,7 @@ pub fn get(
     })
 }
 
-/// DeleteLifecyclePolicy.
+/// Validates `DeleteLifecyclePolicy`.
 pub fn delete(
     request: &pb::DeleteLifecyclePolicyRequest,
     region: &State,
@@ -59,7 +59,8 @@ pub fn delete(
     configure(response, repository, Setting::Lifecycle(None))
 }
 
-/// StartLifecyclePolicyPreview, of the given policy or else the repository's own.
+/// Validates `StartLifecyclePolicyPreview`, which previews the policy in the request or else the repository's current
+/// policy.
 pub fn start_preview(
     request: &pb::StartLifecyclePolicyPreviewRequest,
     region: &State,
@@ -76,7 +77,7 @@ pub fn start_preview(
     configure(response, repository, Setting::Preview(text))
 }
 
-/// GetLifecyclePolicyPreview: what the policy would expire now, oldest first.
+/// Builds the response to `GetLifecyclePolicyPreview`: the images that the policy would expire now, oldest first.
 pub fn preview(
     request: &pb::GetLifecyclePolicyPreviewRequest,
     region: &State,

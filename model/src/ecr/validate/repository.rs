@@ -1,4 +1,4 @@
-//! Repositories, their settings, policies and resource tags.
+//! Validates requests for repositories and their settings, policies and resource tags.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::iam::policy::{Document, Kind};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// The default encryption type, which has no effect.
+/// ECR's default encryption type. It is accepted and reported, but has no effect.
 const AES256: &str = "AES256";
 const WILDCARD: &str = "WILDCARD";
 
-/// CreateRepository. `host` is where clients push to.
+/// Validates `CreateRepository`. `host` is the registry host name for `repositoryUri`, which clients push to.
 pub fn create(
     request: &pb::CreateRepositoryRequest,
     host: &str,
@@ -47,7 +47,7 @@ pub fn create(
     Ok((response, Command::CreateRepository(Box::new(repository)).into()))
 }
 
-/// DescribeRepositories.
+/// Builds the response to `DescribeRepositories`.
 pub fn describe(
     request: &pb::DescribeRepositoriesRequest,
     host: &str,
@@ -69,7 +69,7 @@ pub fn describe(
     Ok(pb::DescribeRepositoriesResponse { repositories, next_token })
 }
 
-/// DeleteRepository.
+/// Validates `DeleteRepository`.
 pub fn delete(
     request: &pb::DeleteRepositoryRequest,
     host: &str,
@@ -80,7 +80,7 @@ pub fn delete(
     Ok((pb::DeleteRepositoryResponse { repository: Some(render(repository, host, region)) }, command.into()))
 }
 
-/// PutImageTagMutability.
+/// Validates `PutImageTagMutability`.
 pub fn put_mutability(
     request: &pb::PutImageTagMutabilityRequest,
     region: &State,
@@ -100,7 +100,7 @@ pub fn put_mutability(
     configure(response, repository, Setting::Mutability(mutability))
 }
 
-/// PutImageScanningConfiguration.
+/// Validates `PutImageScanningConfiguration`.
 pub fn put_scanning(
     request: &pb::PutImageScanningConfigurationRequest,
     region: &State,
@@ -115,7 +115,7 @@ pub fn put_scanning(
     configure(response, repository, Setting::ScanOnPush(is_on))
 }
 
-/// SetRepositoryPolicy. No policy can lock out an administrator, so `force` has no effect.
+/// Validates `SetRepositoryPolicy`. No policy can lock out an administrator, so `force` has no effect.
 pub fn set_policy(
     request: &pb::SetRepositoryPolicyRequest,
     region: &State,
@@ -134,7 +134,7 @@ pub fn set_policy(
     configure(response, repository, Setting::Policy(Some(policy)))
 }
 
-/// GetRepositoryPolicy.
+/// Builds the response to `GetRepositoryPolicy`.
 pub fn get_policy(
     request: &pb::GetRepositoryPolicyRequest,
     region: &State,
@@ -146,7 +146,7 @@ pub fn get_policy(
     })
 }
 
-/// DeleteRepositoryPolicy.
+/// Validates `DeleteRepositoryPolicy`.
 pub fn delete_policy(
     request: &pb::DeleteRepositoryPolicyRequest,
     region: &State,
@@ -160,13 +160,13 @@ pub fn delete_policy(
     configure(response, repository, Setting::Policy(None))
 }
 
-/// TagResource.
+/// Validates `TagResource`.
 pub fn tag(request: &pb::TagResourceRequest, region: &State) -> Accepted<pb::TagResourceResponse> {
     let setting = Setting::Tags { put: tags(&request.tags)?, remove: Vec::new() };
     configure(pb::TagResourceResponse {}, of_arn(request.resource_arn(), region)?, setting)
 }
 
-/// UntagResource.
+/// Validates `UntagResource`.
 pub fn untag(request: &pb::UntagResourceRequest, region: &State) -> Accepted<pb::UntagResourceResponse> {
     let repository = of_arn(request.resource_arn(), region)?;
     let remove =
@@ -174,7 +174,7 @@ pub fn untag(request: &pb::UntagResourceRequest, region: &State) -> Accepted<pb:
     configure(pb::UntagResourceResponse {}, repository, Setting::Tags { put: BTreeMap::new(), remove })
 }
 
-/// ListTagsForResource.
+/// Builds the response to `ListTagsForResource`.
 pub fn list_tags(
     request: &pb::ListTagsForResourceRequest,
     region: &State,
@@ -184,7 +184,7 @@ pub fn list_tags(
     Ok(pb::ListTagsForResourceResponse { tags: tags.collect() })
 }
 
-/// The repository name in an ARN of this region.
+/// Extracts the repository name from an ARN. Returns an error unless it is a repository ARN of this region.
 pub fn name_in<'a>(arn: &'a str, region: &State) -> Result<&'a str, ApiError> {
     let prefix = view::arn("", region);
     arn.strip_prefix(&prefix)

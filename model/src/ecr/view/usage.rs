@@ -1,4 +1,4 @@
-//! Which images the tasks and services of a region need, now or for a rollback.
+//! Finds the images that a region's tasks and services need, either now or for a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +10,19 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// Something that needs an image.
+/// A service or task that needs an image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum User {
-    /// A service that runs it or is about to.
+    /// A service that runs the image or is about to.
     Service(ServiceKey),
     /// A standalone task that has not stopped.
     Task(ClusterName, TaskId),
-    /// A service that can be rolled back to it.
+    /// A service that can be rolled back to a revision that uses the image.
     Rollback(ServiceKey),
 }
 
-/// The users of each image of one repository. The parts of an index have the users of the index.
+/// The services and tasks that need each image of one repository. The children of an index inherit the users of the
+/// index.
 #[derive(Debug, Default)]
 pub struct Usage(BTreeMap<Digest, BTreeSet<User>>);
 
@@ -38,7 +39,7 @@ struct Collector<'a> {
 // === impl Usage ===
 
 impl Usage {
-    /// Looks at every task and every service revision of the region once.
+    /// Computes which images of a repository are in use. This scans every task and service revision of the region once.
     pub fn of(repository: &Repository, region: &State) -> Self {
         let mut collector =
             Collector { repository, region, definitions: BTreeMap::new(), usage: Self::default() };
@@ -51,12 +52,13 @@ impl Usage {
         collector.usage
     }
 
-    /// Whether anything needs the image.
+    /// Returns whether any service or task needs the image.
     pub fn needs(&self, digest: &Digest) -> bool {
         self.0.contains_key(digest)
     }
 
-    /// The users of an image. A service that runs it is not listed again for a rollback.
+    /// Returns the services and tasks that need an image. A service that runs the image is not listed a second time as
+    /// a rollback user.
     pub fn users(&self, digest: &Digest) -> impl Iterator<Item = &User> {
         self.0.get(digest).into_iter().flat_map(|users| {
             users.iter().filter(
@@ -93,7 +95,8 @@ impl<'a> Collector<'a> {
         self.add(&task.definition, pinned, user);
     }
 
-    /// `pinned` returns the digest that a container's tag was resolved to, if that has happened.
+    /// Records the user of the containers' images. `pinned` returns the digest that a container's tag was resolved to,
+    /// if it has been resolved.
     fn add(
         &mut self,
         key: &'a TaskDefinitionKey,

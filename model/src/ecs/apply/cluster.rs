@@ -1,4 +1,4 @@
-//! Clusters, and what a deployment is born with.
+//! Applies cluster commands, and the bootstrap command that initialises an installation.
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;

@@ -1,4 +1,4 @@
-//! Container instances and their attributes.
+//! Applies commands for container instances and their attributes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,8 @@ fn add(context: &mut Context<'_>, offer: &ContainerInstance) -> Reply {
     APPLIED
 }
 
-/// An instance that registers again keeps what operators and tasks made of it.
+/// Updates an instance that registers again. Its status, custom attributes and the resources held by its tasks are
+/// preserved.
 fn renew(context: &mut Context<'_>, known: &ContainerInstance, offer: &ContainerInstance) -> Reply {
     if known.status == InstanceStatus::Inactive {
         let message = format!(
@@ -129,7 +130,8 @@ pub(crate) fn set_status(context: &mut Context<'_>, set: &SetInstanceStatus) -> 
     if any { APPLIED } else { UNCHANGED }
 }
 
-/// How an instance is drained from now on. What was asked for last holds; when it began stays.
+/// Returns the instance's drain state after the command. The latest request's options win, but the original start time
+/// and task count are preserved.
 fn drain(set: &SetInstanceStatus, known: &ContainerInstance, tasks: usize, now: Timestamp) -> Option<Drain> {
     if set.status != InstanceStatus::Draining {
         return None;

@@ -1,4 +1,4 @@
-//! Managed daemons. Each command changes a daemon and its service together.
+//! Applies commands for managed daemons. Each command changes a daemon and its service together.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ fn update(context: &mut Context<'_>, change: &ServiceUpdate, settings: &Settings
     Ok(outcome)
 }
 
-/// A copy of a daemon with a new `updated_at`.
+/// Returns a copy of a daemon with `updated_at` set to the command's time.
 fn updated(context: &Context<'_>, key: &ServiceKey) -> Result<Daemon, Rejection> {
     let daemon = context.state.daemons().get(key).ok_or_else(|| gone("daemon", key))?;
     Ok(Daemon { updated_at: context.now, ..daemon.clone() })

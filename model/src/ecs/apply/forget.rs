@@ -1,4 +1,5 @@
-//! Forgetting what is over. Whatever is not over any more by the time this is applied is left alone.
+//! Purges finished resources from the state. A resource that is active again by the time the command is applied is
+//! skipped.
 
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;

@@ -1,4 +1,4 @@
-//! Gateways, and what goes with the services that used them.
+//! Applies gateway commands, and removes the load balancer resources of routes that their services have stopped using.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// Void unless its generation is the next.
+/// Stores a gateway. The command is rejected as stale unless the gateway's generation is the stored one plus 1.
 fn put(context: &mut Context<'_>, gateway: &Gateway) -> Reply {
     let tables = &mut context.state.gateways;
     let current = tables.gateway(&gateway.name).map_or(0, |known| known.generation);
@@ -51,7 +51,7 @@ fn delete(context: &mut Context<'_>, name: &str) -> Reply {
     APPLIED
 }
 
-/// No service of a cluster that is deleted uses a gateway any more.
+/// Removes a deleted cluster's association with every gateway.
 pub(super) fn leave(context: &mut Context<'_>, cluster: &ClusterName) {
     let tables = &mut context.state.gateways;
     let of_cluster = tables.gateways().filter(|gateway| gateway.clusters.contains_key(cluster)).cloned();
@@ -62,7 +62,8 @@ pub(super) fn leave(context: &mut Context<'_>, cluster: &ClusterName) {
     }
 }
 
-/// Takes away the routes of a service that none of its deployments gets requests by any more, with all that was made for them.
+/// Removes a service's gateway routes that none of its deployments uses, along with the listener rules, target groups
+/// and certificates created for them.
 pub(super) fn settle(context: &mut Context<'_>, key: &ServiceKey) {
     let state = &*context.state;
     let mut routes = state.gateways.routes_of(key).peekable();
@@ -77,7 +78,7 @@ pub(super) fn settle(context: &mut Context<'_>, key: &ServiceKey) {
     }
 }
 
-/// The target groups of a service and of its deployments.
+/// Returns the ARNs of the target groups that a service and its deployments use.
 fn groups(service: &Service) -> BTreeSet<&str> {
     if service.status == ServiceStatus::Inactive {
         return BTreeSet::new();
@@ -102,7 +103,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
         }
     }
     for arn in route.groups() {
-        // Somebody may have found another use for it.
+        // Delete the target group only if it is unused, because a user may have attached it elsewhere.
         if state.elb.users(arn).next().is_none()
             && let Some(name) = state.elb.group(arn, &state.scope).map(|group| group.name.clone())
         {
@@ -131,7 +132,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     }
 }
 
-/// The next generation of a load balancer, without the rules of a route, and without its certificate.
+/// Returns the next generation of a load balancer, with a route's listener rules and certificate removed.
 fn without(balancer: &LoadBalancer, route: &Route, state: &crate::state::State) -> LoadBalancer {
     let mut next = LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() };
     for listener in &mut next.listeners {
@@ -145,7 +146,8 @@ fn without(balancer: &LoadBalancer, route: &Route, state: &crate::state::State) 
     next
 }
 
-/// Another one becomes the default where it was that.
+/// Removes a certificate from a listener. If it was the default, another of the listener's certificates becomes the
+/// default.
 fn drop_certificate(listener: &mut Listener, arn: &str) {
     listener.certificates.retain(|known| known != arn);
     if listener.spec.certificates.iter().all(|default| default.certificate_arn() != arn) {

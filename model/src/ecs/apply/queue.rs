@@ -1,6 +1,6 @@
-//! The queue of a cluster: tasks come into it, and leave it for their instances.
+//! Applies commands that add tasks to a cluster's queue, and that place queued tasks on instances.
 //!
-//! Those that are stopped while they wait are over at once: no agent knows of them.
+//! A task that is stopped while it is queued becomes STOPPED at once, because no agent has been sent it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     Ok(Outcome::Started { refused })
 }
 
-/// From now on instances are kept free for this task.
+/// Marks a queued task as holding a claim, so that instances are reserved for it.
 fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
     let now = context.now;
     let Some(known) = claim.and_then(|id| context.state.tasks.get_mut(&id)) else { return };
@@ -89,7 +89,7 @@ fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
     context.task_changed(&task);
 }
 
-/// The task as it is on its instance; nothing when it does not wait any more.
+/// Returns a copy of a queued task with its placement applied, or `None` if the task has left the queue.
 fn placed(context: &Context<'_>, placing: &Placing) -> Option<Task> {
     let known = context.state.task(placing.task).filter(|task| task.is_queued())?;
     let mut task = (**known).clone();

@@ -1,7 +1,7 @@
-//! What agents saw of their tasks: the observation side.
+//! Applies agents' task reports, which update the observed state of tasks.
 //!
-//! A report may come twice, late, or after the task was forgotten. What is not newer than what is known is dropped
-//! without a word; a task that is STOPPED stays so.
+//! A report may arrive twice, late, or after the task was purged. A report that is not newer than the stored one is
+//! silently dropped, and a STOPPED task stays STOPPED.
 
 use std::sync::Arc;
 
@@ -26,14 +26,14 @@ pub(crate) fn report(context: &mut Context<'_>, instance: InstanceId, reports: &
     if let Some(known) = context.state.instance(instance).filter(|_| moved.any).cloned() {
         context.instance_changed(instance, known.cluster.clone(), moved.offers_more);
         if known.status == InstanceStatus::Draining {
-            // Daemons are the last to leave.
+            // Daemon tasks stop last on a draining instance, so their services need to plan again.
             context.wake_daemons(&known.cluster);
         }
     }
     if any { Ok(Outcome::Applied) } else { UNCHANGED }
 }
 
-/// What the reports changed for the instance as a whole.
+/// The combined effect of a batch of task reports on their instance.
 #[derive(Default)]
 struct Moved {
     any: bool,
@@ -58,7 +58,7 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
         task.observed.stop = Some(unexplained(&task.observed, context.now));
     }
     move_on_instance(context, &known, &task, moved);
-    // Other tasks may have waited for a critical daemon.
+    // A daemon task that starts running may unblock the placement of tasks that wait for a critical daemon.
     moved.offers_more |=
         task.definition.family.daemon().is_some() && task.is_running() && !known.is_running();
     if task.unhealthy_at.is_some() && rollout::is_well_again(&task) {
@@ -79,8 +79,8 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
     true
 }
 
-/// The new observation, which may neither go back nor lose what was known. The hosts' clocks are not ours: no task
-/// started or stopped before it was placed or after we heard of it.
+/// Merges a report into a task's observed state, without moving the status backwards or losing known fields. Host
+/// clocks may be wrong, so start and stop times are clamped between the task's creation and `now`.
 fn merged(task: &Task, seen: &Observed, now: Timestamp) -> Observed {
     let known = &task.observed;
     let within = |at: Timestamp| at.max(task.created_at).min(now);
@@ -101,7 +101,7 @@ fn merged(task: &Task, seen: &Observed, now: Timestamp) -> Observed {
     merged
 }
 
-/// The reason of a task that stopped without its agent saying why.
+/// Returns the default stop reason for a task whose agent reported none.
 fn unexplained(observed: &Observed, now: Timestamp) -> Stop {
     let (code, reason) = match observed.started_at {
         Some(_) => (StopCode::EssentialContainerExited, "Essential container in task exited"),
@@ -127,7 +127,7 @@ fn move_on_instance(context: &mut Context<'_>, before: &Task, after: &Task, move
     moved.offers_more |= offers_more;
 }
 
-/// Moves a task from one of its instance's counters to the other.
+/// Updates an instance's running and pending task counts for a task's status change.
 pub(super) fn count(instance: &mut ContainerInstance, before: TaskStatus, after: TaskStatus) {
     let counts = |status| (u32::from(status == TaskStatus::Running), u32::from(status < TaskStatus::Running));
     let ((running_before, pending_before), (running_after, pending_after)) = (counts(before), counts(after));

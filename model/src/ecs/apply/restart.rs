@@ -1,5 +1,5 @@
-//! Restart policies of services. A task that is not to be replaced lowers the desired count in the log entry that reports its exit, so no
-//! planner ever sees a gap to fill.
+//! Applies the restart policies of services. If a task is not to be replaced, the log entry that reports its exit also
+//! lowers the desired count, so no planner ever sees a missing task to replace.
 
 use super::rollout::failure_of;
 use super::service::record_event;
@@ -14,12 +14,12 @@ enum Exit {
     Failure,
 }
 
-/// Whether a task exited with 0 in a service where that is not a crash.
+/// Returns whether a task exited with 0 in a service with a restart policy, where that does not count as a crash.
 pub(super) fn has_completed(state: &State, task: &Task) -> bool {
     exit(state, task) == Some(Exit::Success)
 }
 
-/// Counts the exit of a task, on the first report that shows it.
+/// Counts a task's exit against its service's restart policy, on the first report that shows the exit.
 pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) {
     if before.desired != DesiredStatus::Running || exit(context.state, before).is_some() {
         return;
@@ -41,7 +41,8 @@ pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) 
     if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
         if exit == Exit::Failure {
             *primary.trouble.abandoned_count.get_or_insert(0) += 1;
-            // The planner may scale the task in before it is STOPPED, and then no crash is recorded.
+            // Record the failure here, because the planner may scale the task in before it is STOPPED, and then no
+            // crash is recorded.
             primary.trouble.last_failure = Some(failure_of(after, now));
         }
         service.desired_count = service.desired_count.saturating_sub(1);
@@ -56,7 +57,8 @@ pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) 
     context.changed(Change::Service(key));
 }
 
-/// How a task of a service with a restart policy ended by itself. A container that vanished has no exit code and is replaced.
+/// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` for a container that
+/// vanished without an exit code, so that task is replaced.
 fn exit(state: &State, task: &Task) -> Option<Exit> {
     let stop = task.observed.stop.as_ref().filter(|_| task.observed.last_status > TaskStatus::Running)?;
     state.service(&task.service()?)?.spec.restart_policy?;

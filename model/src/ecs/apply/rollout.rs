@@ -1,7 +1,7 @@
-//! Service deployments: how they go on, back and to their end.
+//! Applies the progress, rollback and completion of service deployments.
 //!
-//! Who decides is the planner; here its decisions are recorded, with what people and hooks said meanwhile. What is said
-//! about a service deployment that is over changes nothing.
+//! The planner makes the decisions. This module records them, along with users' requests and the results of hooks. A
+//! command for a finished service deployment changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::launch::reverted_rules;
 use crate::elbv2::Standing;
 
-/// Carries out what the planner found, one after another.
+/// Applies the planner's rollout steps in order.
 pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
     for step in steps {
         if let RolloutStep::Unhealthy(tasks) | RolloutStep::UnhealthyLate(tasks) = step {
@@ -63,7 +63,7 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
             }
             if let Some(record) = service.records.current_mut().filter(|record| record.target == *deployment)
             {
-                // Who replaces nobody has all of it from its first task on.
+                // If there is no previous revision to replace, the new one gets all traffic from its first task on.
                 let share = if before.is_some() { 0 } else { ALL };
                 record.shift = Shift { before: *before, share, since: Some(now), ..record.shift };
             }
@@ -135,7 +135,8 @@ fn with_deployment(service: &mut Service, id: DeploymentId, change: impl FnOnce(
     }
 }
 
-/// Makes an earlier revision the one to reach. What of its tasks still runs goes on running.
+/// Rolls back by making an earlier revision the primary deployment. Any of its tasks that are still running are
+/// retained.
 fn back(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
     let Some(revision) = service.records.revisions.get(&to).cloned() else { return };
     for deployment in &mut service.deployments {
@@ -254,7 +255,7 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
     APPLIED
 }
 
-/// A task that nobody asked to stop did.
+/// Records a crash: a task that stopped without a stop request.
 pub(super) fn note_crash(context: &mut Context<'_>, task: &Task) {
     let observed = &task.observed;
     let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
@@ -262,13 +263,13 @@ pub(super) fn note_crash(context: &mut Context<'_>, task: &Task) {
     note_failure(context, task, ran, failure);
 }
 
-/// Why a task stopped by itself.
+/// Builds the failure record of a task that stopped without a stop request.
 pub(super) fn failure_of(task: &Task, at: crate::core::time::Timestamp) -> TaskFailure {
     let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
     TaskFailure { task: task.id, reason: explained(task, reason), last_log_lines: last_lines(task), at }
 }
 
-/// A task that fails its health checks.
+/// Records that a task fails its container or load balancer health checks, once until it recovers.
 fn note_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
     let now = context.now;
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
@@ -319,7 +320,7 @@ fn note_failure(
     }
 }
 
-/// The reason with the exit code of the first essential thing that ended badly.
+/// Appends the name and exit code of the first container with a non-zero exit code to a stop reason.
 fn explained(task: &Task, reason: String) -> String {
     let ended = |code: &i32| *code != 0;
     let failed = task.observed.containers.iter().find(|seen| seen.exit_code.as_ref().is_some_and(ended));
@@ -334,13 +335,14 @@ fn last_lines(task: &Task) -> Vec<String> {
     spoke.map(|seen| seen.last_log_lines.clone()).unwrap_or_default()
 }
 
-/// Notes how long the parts of the service deployment under way take, from what an agent said of one of its tasks.
+/// Updates the pull, start and drain timings of the latest service deployment from an agent's report on one of its
+/// tasks.
 pub(super) fn note_phases(context: &mut Context<'_>, before: &Task, after: &Task) {
     let (was, is) = (&before.observed, &after.observed);
     let is_news = was.last_status != is.last_status || was.pull_stopped_at != is.pull_stopped_at;
     let Some((key, id)) = after.service().zip(after.deployment()).filter(|_| is_news) else { return };
     let now = context.now;
-    // The tasks that were replaced may stop for longer than the service deployment takes.
+    // Replaced tasks may still be stopping after the service deployment has finished.
     let concerns = |record: &ServiceDeployment| {
         record.sources.contains(&id) || (record.target == id && !record.status.is_over())
     };
@@ -365,7 +367,7 @@ pub(super) fn note_phases(context: &mut Context<'_>, before: &Task, after: &Task
     }
 }
 
-/// Pins the images of a service revision to what its first task found the tags to mean.
+/// Pins a service revision's images to the digests that its first task resolved the tags to.
 pub(super) fn note_images(context: &mut Context<'_>, task: &Task, definition: Option<&TaskDefinition>) {
     let seen = task.observed.containers.iter().filter(|seen| seen.last_status != ContainerStatus::Stopped);
     let known = seen.filter(|seen| seen.image_digest.starts_with("sha256:"));
@@ -392,7 +394,7 @@ pub(super) fn note_images(context: &mut Context<'_>, task: &Task, definition: Op
     }
 }
 
-/// Whether the image of a container is a tag that is to mean the same for all tasks of a revision.
+/// Returns whether a container's image is a tag that must resolve to the same digest for all tasks of a revision.
 fn is_pinned(definition: &TaskDefinition, container: &str) -> bool {
     let containers = &definition.definition.container_definitions;
     containers.iter().find(|known| known.name() == container).is_some_and(|known| {
@@ -400,7 +402,7 @@ fn is_pinned(definition: &TaskDefinition, container: &str) -> bool {
     })
 }
 
-/// A task of a service became RUNNING.
+/// Records that a service's task reached RUNNING, which resets its deployment's count of failed tasks.
 pub(super) fn note_running(context: &mut Context<'_>, task: &Task) {
     let Some((key, id)) = task.service().zip(task.deployment()) else { return };
     let Ok(service) = context.service_mut(&key) else { return };
@@ -408,7 +410,7 @@ pub(super) fn note_running(context: &mut Context<'_>, task: &Task) {
     with_deployment(service, id, |deployment| deployment.failed_tasks = 0);
 }
 
-/// Whether a report says that a task that failed its health checks passes them again.
+/// Returns whether a task that failed its health checks is reported as running and healthy again.
 pub(super) fn is_well_again(task: &Task) -> bool {
     task.observed.health == Health::Healthy && task.observed.last_status == TaskStatus::Running
 }

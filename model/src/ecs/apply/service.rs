@@ -1,4 +1,4 @@
-//! Services and their deployments.
+//! Applies commands for services and their deployments.
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
@@ -46,7 +46,8 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
         return Err(gone("task definition", definition));
     }
     context.state.ended_at.remove(&Ended::Service(key.clone()));
-    // A command that was decided for an earlier service of this name must not be taken for one of this.
+    // Continue from the generation of an earlier service with this name, so that commands planned for that service are
+    // stale for this one.
     let earlier = context.state.service(key).map_or(0, |earlier| earlier.generation);
     let created = Service { generation: service.generation.max(earlier + 1), ..service.clone() };
     context.state.gateways.express.remove(key);
@@ -204,7 +205,8 @@ fn record_action(context: &mut Context<'_>, key: &ServiceKey, message: &str, act
     context.note(&key.cluster, Some(key), "service", key.name.to_string(), message.to_owned());
 }
 
-/// The service, if what is wanted of it is still what the proposer saw.
+/// Returns the service if it still has the generation `seen` that the proposer read. Otherwise the command is rejected
+/// as stale.
 pub(crate) fn current<'a>(
     context: &'a mut Context<'_>,
     key: &ServiceKey,
@@ -218,7 +220,7 @@ pub(crate) fn current<'a>(
     }
 }
 
-/// Refuses what a planner decided for a service as it no longer is.
+/// Rejects a planner's command if the service's generation has changed since the plan was made.
 pub(super) fn check_current(
     context: &mut Context<'_>,
     service: Option<&(ServiceKey, Generation)>,

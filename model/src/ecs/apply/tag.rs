@@ -1,4 +1,4 @@
-//! Tags of resources that exist, and settings of the account.
+//! Applies changes to the tags of existing resources, and to account settings.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ pub(crate) fn put_account_setting(context: &mut Context<'_>, setting: &AccountSe
     if before == setting.value { UNCHANGED } else { APPLIED }
 }
 
-/// The tags after the change; what takes the place of another keeps its place.
+/// Returns the tags after the change. A tag whose value is replaced keeps its position.
 fn merged(tags: &[Tag], tagging: &Tagging) -> Result<Vec<Tag>, Rejection> {
     let mut merged: Vec<Tag> = tags.to_vec();
     merged.retain(|tag| !tagging.remove.contains(&tag.key));

@@ -1,4 +1,4 @@
-//! Starting and stopping tasks: the intent side.
+//! Applies commands that start and stop tasks, which set their desired state.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::{Ended, State};
 use crate::volume;
 
-/// Writes down what was done in a task. One that is forgotten has no history.
+/// Records an event about an action in a task. Fails if the task has been purged from the state.
 pub(crate) fn note(context: &mut Context<'_>, note: &TaskNote) -> Reply {
     if note.message.len() > TASK_NOTE_BYTES {
         return Err(Rejection::Malformed(format!("a note of {} bytes", note.message.len())));
@@ -68,7 +68,8 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
             is_daemon = service.is_daemon();
         }
         if is_daemon {
-            // Others waited for it.
+            // Other tasks may be waiting for the daemon to be placed first, so announce that these instances can take
+            // more.
             for task in start.tasks.iter().filter(|task| started.contains(&task.id)) {
                 context.instance_changed(task.instance, task.cluster.clone(), true);
             }
@@ -79,7 +80,7 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
     Ok(Outcome::Started { refused })
 }
 
-/// Starts tasks of one definition with one set of rules.
+/// Starts tasks that share one task definition and one set of placement rules.
 fn start_alike(
     context: &mut Context<'_>,
     tasks: &[Task],
@@ -90,7 +91,7 @@ fn start_alike(
     let definition = context.state.task_definition(&first.definition).cloned();
     let service = first.service().and_then(|key| context.state.service(&key)).map(AsRef::as_ref);
     let constraints = match service {
-        // Controllers below feature level 15 check only these.
+        // Use only the service's own constraints here, because controllers below feature level 15 check only those.
         Some(service) if first.pool().is_none() && !is_custom(&service.spec.capacity_provider_strategy) => {
             service.placement.constraints.clone()
         }
@@ -123,7 +124,8 @@ fn start_alike(
     }
 }
 
-/// What keeps a task from going where it was placed. The last word, said where nothing can change meanwhile.
+/// Returns the reasons why a task cannot run on the instance chosen for it. This is the final check: it runs in
+/// `apply`, where the state cannot change concurrently.
 pub(super) fn in_the_way(state: &State, task: &Task, conditions: Option<&Conditions<'_>>) -> Vec<Reason> {
     let lender = task.scheduling.decision.as_ref().and_then(|decision| decision.lender.as_ref());
     let cluster = lender.unwrap_or(&task.cluster);
@@ -170,7 +172,8 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     context.state.put_task(task);
 }
 
-/// Records the task's subnet and address. In a created VPC, a task without security groups is in the default group.
+/// Records the task's subnet and address. Outside the default VPC, a task without security groups joins its VPC's
+/// default group.
 fn attach_to_subnet(state: &State, task: &mut Task) {
     task.scheduling.interface = network::interface(state, task).map(Arc::new);
     let created = task.scheduling.interface.as_ref().filter(|interface| !interface.vpc_id.is_empty());
@@ -181,7 +184,7 @@ fn attach_to_subnet(state: &State, task: &mut Task) {
     }
 }
 
-/// Rejects more queued tasks than a cluster may have.
+/// Returns an error if `more` additional tasks would exceed the limit of the cluster's queue.
 pub(super) fn check_room(state: &State, cluster: &ClusterName, more: usize) -> Result<(), Rejection> {
     let waiting = state.queued_in(cluster).count();
     if waiting + more <= QUEUED_TASKS {
@@ -191,7 +194,7 @@ pub(super) fn check_room(state: &State, cluster: &ClusterName, more: usize) -> R
     Err(ApiError::new(Exception::LimitExceeded, message).into())
 }
 
-/// Adds a task that waits for an instance.
+/// Adds a task to its cluster's queue, where it waits for an instance.
 pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
     let observed = Observed { last_status: TaskStatus::Provisioning, ..Observed::default() };
     let mut queued = Task {
@@ -252,7 +255,8 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
     APPLIED
 }
 
-/// `(service web) has started 2 tasks: (task A) (task B).` Source: ECS service event messages.
+/// Formats a service event such as `(service web) has started 2 tasks: (task A) (task B).` Source: ECS service event
+/// messages.
 fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> String {
     let listed = tasks.iter().take(TASKS_PER_EVENT);
     let mut list: Vec<String> = listed.map(|id| format!("(task {id})")).collect();
@@ -262,7 +266,7 @@ fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> Strin
     format!("(service {service}) has {verb} {} {kind}tasks: {}.", tasks.len(), list.join(" "))
 }
 
-/// Ends a task for which no agent will ever report again.
+/// Marks a task as STOPPED and frees its resources, when no agent will ever report on it again.
 pub(super) fn end_unreported(context: &mut Context<'_>, id: TaskId, stop: &Stop) {
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
     let task = Arc::make_mut(task);
@@ -287,7 +291,7 @@ pub(super) fn end_unreported(context: &mut Context<'_>, id: TaskId, stop: &Stop)
     context.task_changed(&task);
 }
 
-/// Protects tasks from scale-in until a time, or no longer. One that is gone meanwhile needs no protection.
+/// Sets or clears the scale-in protection of tasks. Tasks that have been purged in the meantime are skipped.
 pub(crate) fn protect(context: &mut Context<'_>, protection: &TaskProtection) -> Reply {
     for id in &protection.tasks {
         let Some(task) = context.state.task(*id).cloned() else { continue };
@@ -295,7 +299,7 @@ pub(crate) fn protect(context: &mut Context<'_>, protection: &TaskProtection) ->
             Some(until) => context.state.protections.insert(*id, until),
             None => context.state.protections.remove(id),
         };
-        // Its service may have waited for it.
+        // The task's service may be waiting for the protection to end.
         context.task_changed(&task);
         context
             .state

@@ -1,4 +1,4 @@
-//! Task definitions.
+//! Applies task definition commands to the state.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Task sets.
+//! Applies task set commands to the state.
 
 use super::service;
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
@@ -38,7 +38,7 @@ pub(crate) fn change(context: &mut Context<'_>, command: &ChangeTaskSets) -> Rep
     APPLIED
 }
 
-/// Whether anything changed.
+/// Applies a task set change to a service, and returns whether anything changed.
 fn carry_out(service: &mut Service, change: &TaskSetChange, now: Timestamp) -> Result<bool, Rejection> {
     match change {
         TaskSetChange::Create(set) => {
@@ -76,7 +76,7 @@ fn unsettle(set: &mut TaskSet, now: Timestamp) {
     }
 }
 
-/// What the primary one runs is what the service runs.
+/// Makes a task set the primary one, and makes its task definition the service's.
 fn promote(service: &mut Service, id: DeploymentId, now: Timestamp) -> Result<(), Rejection> {
     find(service, id)?;
     for set in &mut service.task_sets {

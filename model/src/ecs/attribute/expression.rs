@@ -1,9 +1,8 @@
-//! The cluster query language: conditions on container instances, as `memberOf` constraints and
-//! ListContainerInstances' `filter` have them. Source: ECS developer guide, "Create expressions to define container
-//! instances".
+//! The cluster query language: conditions on container instances, as used in `memberOf` constraints and in the `filter`
+//! of `ListContainerInstances`. Source: ECS developer guide, "Create expressions to define container instances".
 //!
-//! An expression is parsed once and evaluated for many instances. Whatever parses can be evaluated: an operator that a
-//! subject does not have, a malformed number, time or pattern is refused when the expression is read.
+//! An expression is parsed once and evaluated for many instances. Evaluation cannot fail: the parser rejects malformed
+//! numbers, times and patterns, and operators that the subject does not support.
 
 use std::fmt;
 
@@ -16,72 +15,72 @@ mod evaluate;
 mod parse;
 mod value;
 
-/// A parsed expression.
+/// A parsed expression of the cluster query language.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expression {
-    /// At least one holds.
+    /// Logical OR: at least one of the expressions is true.
     Any(Vec<Expression>),
-    /// All hold.
+    /// Logical AND: all of the expressions are true.
     All(Vec<Expression>),
-    /// It does not hold.
+    /// Logical NOT: the expression is false.
     Not(Box<Expression>),
-    /// A condition on one thing.
+    /// A single predicate.
     Holds(Predicate),
 }
 
-/// A condition on one thing.
+/// A condition on one property of an instance, such as `runningTasksCount > 2`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Predicate {
-    /// What it is about.
+    /// The property to test.
     pub subject: Subject,
-    /// What must be true of it.
+    /// The test that the property must pass.
     pub condition: Condition,
 }
 
-/// What a condition is about.
+/// The property of a container instance that a predicate tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// `agentConnected`: `true` or `false`.
+    /// `agentConnected`: whether the agent is connected, as `true` or `false`.
     AgentConnected,
-    /// `agentVersion`.
+    /// `agentVersion`: the version of the instance's agent.
     AgentVersion,
-    /// `attribute:NAME`.
+    /// `attribute:NAME`: the attribute with this name.
     Attribute(String),
-    /// `ec2InstanceId`.
+    /// `ec2InstanceId`: the instance's EC2 instance id.
     Ec2InstanceId,
-    /// `registeredAt`.
+    /// `registeredAt`: the time when the instance registered.
     RegisteredAt,
-    /// `runningTasksCount`.
+    /// `runningTasksCount`: the number of running tasks on the instance.
     RunningTasksCount,
     /// `task:group`: the group of any task on the instance.
     TaskGroup,
 }
 
-/// What must be true of a subject.
+/// The test that a predicate applies to its subject: an operator and its argument.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
-    /// It is there.
+    /// The subject exists.
     Exists,
-    /// It is not.
+    /// The subject does not exist.
     NotExists,
-    /// It compares so with a value.
+    /// The comparison between the subject and the value is true.
     Compares(Comparison, Value),
-    /// It is one of these.
+    /// The subject equals one of these values.
     In(Vec<String>),
-    /// It is none of these.
+    /// The subject equals none of these values.
     NotIn(Vec<String>),
-    /// The pattern matches the whole of it.
+    /// The pattern matches the subject's whole value.
     Matches(Pattern),
-    /// The pattern does not.
+    /// The pattern does not match the subject's whole value.
     NotMatches(Pattern),
 }
 
-/// How two values compare.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// `==`
     Equal,
-    /// `!=`: also of what is not there.
+    /// `!=`, which is also true if the subject does not exist.
     NotEqual,
     /// `>`
     Greater,
@@ -93,57 +92,56 @@ pub enum Comparison {
     LessOrEqual,
 }
 
-/// What a subject is compared with, read as the subject's kind.
+/// The right-hand side of a comparison, parsed according to the subject's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// A word; compared as a number when both sides are numbers.
+    /// A string. It is compared numerically if both sides are numbers.
     Text(String),
     /// A number of tasks.
     Count(u64),
-    /// A version: numbers between dots.
+    /// The components of a dotted version number.
     Version(Vec<u64>),
     /// A point in time.
     Time(Timestamp),
 }
 
-/// A regular expression for the whole of a value.
+/// A regular expression that must match a whole value.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     text: String,
     regex: Regex,
 }
 
-/// An expression could not be read.
+/// An error in parsing a cluster query expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at character {position}: {message}")]
 pub struct ParseError {
-    /// Counted from 1.
+    /// The character position of the error, counted from 1.
     pub position: usize,
-    /// What was expected, and what was there.
+    /// A description of the error, usually the expected and the found input.
     pub message: String,
 }
 
-/// An instance as an expression sees it.
+/// The facts about a container instance that an expression is evaluated against.
 pub trait Instance {
-    /// The instance itself.
     fn instance(&self) -> &ContainerInstance;
-    /// The name of its zone in the EC2 API, such as `us-east-1a`.
+    /// Returns the EC2 API name of the instance's zone, such as `us-east-1a`.
     fn zone_alias(&self) -> Option<String> {
         None
     }
-    /// Whether any task on it is of a group for which `test` is true.
+    /// Returns whether `test` is true for the task group of any task on the instance.
     fn has_group(&self, test: &dyn Fn(&str) -> bool) -> bool;
 }
 
 // === impl Expression ===
 
 impl Expression {
-    /// Reads an expression.
+    /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         parse::Parser::new(text).whole()
     }
 
-    /// Whether it is true of an instance.
+    /// Returns whether the expression is true for an instance.
     pub fn holds(&self, instance: &dyn Instance) -> bool {
         match self {
             Self::Any(alternatives) => alternatives.iter().any(|one| one.holds(instance)),
@@ -153,7 +151,7 @@ impl Expression {
         }
     }
 
-    /// Whether it says anything of this attribute.
+    /// Returns whether the expression refers to this attribute.
     pub fn mentions(&self, attribute: &str) -> bool {
         match self {
             Self::Any(parts) | Self::All(parts) => parts.iter().any(|part| part.mentions(attribute)),
@@ -168,7 +166,7 @@ impl Expression {
 // === impl Comparison ===
 
 impl Comparison {
-    /// As it is written.
+    /// Returns the operator's symbol.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Equal => "==",
@@ -188,7 +186,7 @@ impl PartialEq for Pattern {
 }
 
 impl fmt::Display for Expression {
-    /// Writes it so that it reads back as the same expression.
+    /// Formats the expression so that parsing the text gives the same expression.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let join = |formatter: &mut fmt::Formatter<'_>, parts: &[Self], word: &str| {
             for (place, part) in parts.iter().enumerate() {

@@ -1,6 +1,8 @@
-//! Divides tasks between the providers of a strategy: first the base of one, then in proportion to the weights.
+//! Divides tasks between the capacity providers of a strategy: first to fill the `base` of the provider that has one,
+//! then in proportion to the weights.
 //!
-//! Tasks are removed in the reverse of the order in which they are added, so a count always has the same division.
+//! Tasks are removed in the reverse of the order in which they are added, so a given task count always has the same
+//! division.
 
 use std::cmp::Ordering;
 
@@ -10,7 +12,7 @@ use crate::ecs::task::Task;
 
 type Item = pb::CapacityProviderStrategyItem;
 
-/// The number of tasks of each provider.
+/// The number of tasks on each capacity provider of a strategy.
 pub(crate) struct Division<'a> {
     items: &'a [Item],
     counts: Vec<i64>,
@@ -19,7 +21,7 @@ pub(crate) struct Division<'a> {
 // === impl Division ===
 
 impl<'a> Division<'a> {
-    /// Counts the tasks that exist.
+    /// Counts the existing tasks of each provider in the strategy.
     pub(crate) fn new<'t>(items: &'a [Item], tasks: impl IntoIterator<Item = &'t Task>) -> Self {
         let mut counts = vec![0; items.len()];
         if !items.is_empty() {
@@ -29,7 +31,7 @@ impl<'a> Division<'a> {
         Self { items, counts }
     }
 
-    /// Adds a task and returns its provider. An empty strategy has none.
+    /// Assigns one more task to a provider, and returns that provider. Returns `None` if the strategy is empty.
     pub(crate) fn add(&mut self) -> Option<&'a str> {
         let all = || 0..self.items.len();
         let below_base = all().find(|at| self.beyond_base(*at) < 0);
@@ -37,7 +39,7 @@ impl<'a> Division<'a> {
             let weighted = all().filter(|at| self.items[*at].weight() > 0);
             weighted.min_by(|one, other| self.by_share(*one, *other, 0))
         };
-        // A single provider needs no weight.
+        // Fall back to the first provider, because a strategy with a single provider needs no weight.
         let at = below_base.or_else(weighted).or_else(|| all().next())?;
         self.counts[at] += 1;
         Some(name(&self.items[at]))
@@ -60,7 +62,8 @@ impl<'a> Division<'a> {
         self.counts[at] - i64::from(self.items[at].base())
     }
 
-    /// Compares the tasks beyond the base per unit of weight, without `less` tasks of each.
+    /// Compares two providers by their tasks beyond the base per unit of weight, after subtracting `less` tasks from
+    /// each.
     fn by_share(&self, one: usize, other: usize, less: i64) -> Ordering {
         let scaled =
             |at: usize, by: usize| (self.beyond_base(at) - less) * i64::from(self.items[by].weight());

@@ -1,4 +1,4 @@
-//! Tasks that wait for a place, and the places that they get.
+//! The commands that queue tasks and that place queued tasks on instances.
 
 use std::sync::Arc;
 
@@ -8,43 +8,42 @@ use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::ecs::placement::Decision;
 use crate::ecs::task::Task;
 
-/// Tasks that wait for a place.
+/// Tasks to add to a cluster's queue, where they wait for capacity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueueTasks {
-    /// The cluster of all of them.
+    /// The cluster that all of the tasks belong to.
     pub cluster: ClusterName,
-    /// The tasks, on no instance. At most [`crate::core::limits::TASKS_PER_COMMAND`].
+    /// The tasks, none of which has an instance yet. At most [`crate::core::limits::TASKS_PER_COMMAND`].
     pub tasks: Vec<Task>,
 }
 
-/// Places for tasks of the queue. One that does not fit any more is refused alone and waits on.
+/// Places queued tasks on instances. A task that does not fit any more is rejected individually and stays queued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceTasks {
-    /// In the order of the queue. At most [`crate::core::limits::TASKS_PER_COMMAND`].
+    /// The placements, in queue order. At most [`crate::core::limits::TASKS_PER_COMMAND`].
     pub placings: Vec<Placing>,
-    /// One that they passed, and for which instances are kept free from now on.
+    /// A queued task that these placements overtook. Instances are reserved for it from now on, so that it does not
+    /// starve.
     #[serde(default)]
     pub claim: Option<TaskId>,
 }
 
-/// A place for a task of the queue.
+/// The placement chosen for one queued task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placing {
-    /// The task.
     pub task: TaskId,
-    /// Its instance.
     pub instance: InstanceId,
-    /// The GPUs that its containers have to themselves.
+    /// The GPUs assigned exclusively to the task's containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<String>,
-    /// Why there.
+    /// The record of why this instance was chosen.
     pub decision: Option<Arc<Decision>>,
 }
 
 // === impl Placing ===
 
 impl Placing {
-    /// The place that was chosen for this copy of a queued task.
+    /// Extracts the placement from a planner's copy of a queued task, on which the chosen instance is already set.
     pub(crate) fn of(task: &Task) -> Self {
         let (gpu_ids, decision) = (task.scheduling.gpu_ids.clone(), task.scheduling.decision.clone());
         Self { task: task.id, instance: task.instance, gpu_ids, decision }

@@ -1,4 +1,4 @@
-//! What is said of service deployments: by the planner, by people, and by the hooks that they wait for.
+//! The commands that change service deployments. They come from the planner, from users and from lifecycle hooks.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,149 +10,138 @@ use crate::ecs::service::rollout::{
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::service::task_set::TaskSet;
 
-/// One thing that the planner found out about a service deployment. Those about the one under way are void when there
-/// is none.
+/// One of the planner's decisions about a service deployment. Steps that concern the current service deployment are
+/// ignored if none is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutStep {
-    /// These tasks were found to fail their health checks, and count as failures from now on.
+    /// These tasks fail their health checks, and count as failures from now on.
     Unhealthy(Vec<TaskId>),
-    /// The same during a deployment, for tasks that ran long before they were found unhealthy, as after a grace period.
-    /// They count for the circuit breaker regardless of how long they ran.
+    /// These tasks fail their health checks during a deployment, but ran for a long time before that was detected, for
+    /// example because of a grace period. They count for the circuit breaker regardless of how long they ran.
     UnhealthyLate(Vec<TaskId>),
-    /// A task became healthy: the failures before it are forgotten.
+    /// Resets the service deployment's failure count, because a task became healthy.
     ForgetFailures,
-    /// The successors of the failed tasks of this deployment start then; or wait no longer.
+    /// Sets the time at which replacements for this deployment's failed tasks start. `None` ends the backoff.
     RetryAt(DeploymentId, Option<Timestamp>),
-    /// It is at this stage.
+    /// Moves the service deployment to this stage.
     Enter(Stage),
-    /// A hook begins.
+    /// Starts a run of a lifecycle hook.
     BeginHook(HookRun),
-    /// A hook is over.
+    /// Ends a run of a lifecycle hook.
     EndHook {
-        /// The hook.
         id: HookId,
-        /// How it ended.
+        /// The hook's final status.
         status: HookStatus,
-        /// Why.
+        /// The human-readable reason for the status.
         reason: String,
     },
-    /// It goes back to this revision.
+    /// Rolls the service deployment back to an earlier revision.
     RollBack {
-        /// The revision.
+        /// The revision to roll back to.
         to: DeploymentId,
-        /// Why.
+        /// The human-readable reason for the rollback.
         reason: String,
     },
-    /// This deployment is given up: nothing of it starts any more.
+    /// Halts this deployment, so that it starts no more tasks.
     Halt(DeploymentId),
-    /// It is over.
+    /// Ends the service deployment.
     End {
-        /// How.
+        /// The final status.
         status: ServiceDeploymentStatus,
-        /// Why; empty when there is nothing to say.
+        /// The human-readable reason for the status. May be empty.
         reason: String,
     },
-    /// What there is to say of it meanwhile.
+    /// Sets the service deployment's status reason without ending it.
     Say(String),
-    /// A revision has these target groups, one of each of its load balancers.
+    /// Assigns target groups to a revision, one for each of its load balancers.
     Assign {
-        /// The revision.
+        /// The revision that gets the target groups.
         deployment: DeploymentId,
-        /// See `ServiceRevision::groups`.
+        /// The target groups to store in `ServiceRevision::groups`.
         groups: Vec<String>,
-        /// The revision that has the traffic, if it is to keep that for now.
+        /// The revision that currently receives the traffic, if it should keep receiving it until traffic is shifted.
         before: Option<DeploymentId>,
     },
-    /// The revision to reach has this share of the traffic, in thousandths.
+    /// Sets the target revision's share of the traffic, in thousandths.
     Shift(u32),
 }
 
-/// Somebody wants a service deployment to stop.
+/// A user's request to stop a service deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopServiceDeployment {
-    /// The service.
     pub key: ServiceKey,
-    /// The service deployment.
     pub id: ServiceDeploymentId,
-    /// Whether it is to go back.
+    /// Whether to abort the service deployment or roll it back.
     pub kind: StopKind,
 }
 
-/// Somebody decided for a hook that waits for it.
+/// A user's decision for a lifecycle hook that is awaiting action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContinueServiceDeployment {
-    /// The service.
     pub key: ServiceKey,
-    /// The service deployment.
     pub id: ServiceDeploymentId,
-    /// The hook.
     pub hook: HookId,
-    /// How to go on.
+    /// Whether to continue the service deployment or roll it back.
     pub action: HookAction,
 }
 
-/// What a webhook answered.
+/// Records the result of a lifecycle hook's webhook call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordHook {
-    /// The service.
     pub key: ServiceKey,
-    /// The service deployment.
     pub id: ServiceDeploymentId,
-    /// The hook.
     pub hook: HookId,
-    /// Succeeded or failed.
+    /// The hook's final status: succeeded or failed.
     pub status: HookStatus,
-    /// Why.
+    /// The human-readable reason for the status.
     pub reason: String,
 }
 
-/// Somebody wants an earlier revision back, with the images that it ran.
+/// A user's request to redeploy an earlier revision of a service, with the images that it ran.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RollBackService {
-    /// The service.
     pub key: ServiceKey,
-    /// The generation that the caller saw.
+    /// The service generation that the request was validated against.
     pub generation: Generation,
-    /// The revision.
+    /// The earlier revision to redeploy.
     pub revision: DeploymentId,
-    /// The deployment that repeats it.
+    /// The id of the new deployment that runs the revision again.
     pub deployment: DeploymentId,
-    /// The service deployment that this makes.
+    /// The service deployment to create for the rollback.
     pub record: NewRecord,
 }
 
-/// A change of the task sets of a service.
+/// A change to the task sets of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChangeTaskSets {
-    /// The service.
     pub key: ServiceKey,
-    /// The generation that was seen.
+    /// The service generation that the proposer read.
     pub generation: Generation,
-    /// What to do.
     pub change: TaskSetChange,
 }
 
-/// What to do to the task sets of a service.
+/// An operation on the task sets of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TaskSetChange {
-    /// Makes one.
+    /// Creates a task set.
     Create(Box<TaskSet>),
-    /// Changes the share of one.
+    /// Sets a task set's scale, its share of the service's desired count.
     Scale {
-        /// Which.
+        /// The task set's id.
         id: DeploymentId,
-        /// In hundredths of a percent.
+        /// The scale, in hundredths of a percent.
         basis_points: u32,
     },
-    /// Makes one the primary one; the one that was is ACTIVE.
+    /// Makes a task set PRIMARY. The previous primary task set becomes ACTIVE.
     Promote(DeploymentId),
-    /// Makes one DRAINING.
+    /// Starts deleting a task set by making it DRAINING.
     Delete(DeploymentId),
-    /// What the planner found: whose stability changed, and which DRAINING ones are gone.
+    /// Records the planner's findings: changes in the stability of task sets, and DRAINING task sets that can be
+    /// removed.
     Advance {
-        /// Which are stable now, and which are not any more.
+        /// The task sets whose stability changed, each with whether it is now stable.
         stable: Vec<(DeploymentId, bool)>,
-        /// Those with nothing left.
+        /// The DRAINING task sets that have no tasks left.
         gone: Vec<DeploymentId>,
     },
 }
@@ -160,12 +149,12 @@ pub enum TaskSetChange {
 // === impl ChangeTaskSets ===
 
 impl ChangeTaskSets {
-    /// Whether it makes a task set behind load balancers.
+    /// Returns whether the command creates a task set with load balancers.
     pub(crate) fn has_balancers(&self) -> bool {
         matches!(&self.change, TaskSetChange::Create(set) if !set.spec.load_balancers.is_empty())
     }
 
-    /// Whether it makes a task set whose tasks are found by name.
+    /// Returns whether the command creates a task set with service discovery registries.
     pub(crate) fn has_registries(&self) -> bool {
         matches!(&self.change, TaskSetChange::Create(set) if !set.spec.service_registries.is_empty())
     }

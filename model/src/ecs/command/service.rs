@@ -1,4 +1,4 @@
-//! What is wanted of a service, and how far it is.
+//! The commands that change a service's desired state and record its progress.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,24 +10,22 @@ use crate::ecs::service::rollout::NewRecord;
 use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout};
 
-/// A change of what is wanted of a service. Members that are `None` leave things as they are.
+/// A change to a service's desired state. Fields that are `None` are left unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceUpdate {
-    /// The service.
     pub key: ServiceKey,
-    /// The generation that the caller saw.
+    /// The service generation that the request was validated against.
     pub generation: Generation,
-    /// How many tasks are wanted.
     pub desired_count: Option<u32>,
-    /// How far a deployment may go.
+    /// The minimum healthy and maximum percentages of tasks during a deployment.
     pub bounds: Option<DeploymentBounds>,
-    /// Where tasks go.
+    /// The placement constraints and strategies.
     pub placement: Option<PlacementRules>,
-    /// What is echoed.
+    /// The service fields that the API returns as they were given.
     pub spec: Option<Wire<berth_proto::ecs::v1::Service>>,
-    /// Starts a deployment.
+    /// The deployment to start, if the update needs one.
     pub deployment: Option<NewDeployment>,
-    /// How the service is deployed.
+    /// The service's deployment settings.
     #[serde(default)]
     pub settings: Option<DeploymentSettings>,
 }
@@ -35,36 +33,34 @@ pub struct ServiceUpdate {
 /// A deployment to start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NewDeployment {
-    /// Its id.
     pub id: DeploymentId,
-    /// What its tasks run.
+    /// The task definition that the deployment's tasks run.
     pub task_definition: TaskDefinitionKey,
-    /// The service deployment that rolls it out.
+    /// The service deployment that rolls this deployment out.
     #[serde(default)]
     pub record: Option<NewRecord>,
 }
 
-/// What the service planner found.
+/// The progress of a service and its deployments, as determined by the service planner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceService {
-    /// The service.
     pub key: ServiceKey,
-    /// The generation that the planner saw.
+    /// The service generation that the planner read.
     pub generation: Generation,
-    /// Deployments whose rollout changed, and why.
+    /// The deployments whose rollout state changed, each with its new state and the reason.
     pub rollouts: Vec<(DeploymentId, Rollout, String)>,
-    /// Deployments with nothing left to do.
+    /// The finished deployments, which are removed from the service.
     pub ended: Vec<DeploymentId>,
-    /// Whether nothing is left to do for the service as a whole.
+    /// Whether the service has reached a steady state.
     pub steady: bool,
-    /// Nothing is left of a DRAINING service: it becomes INACTIVE.
+    /// Whether a DRAINING service has no tasks left, and becomes INACTIVE.
     pub retire: bool,
-    /// Texts of events to record. One that repeats the newest of its kind is dropped.
+    /// The service event messages to record. A message that repeats the service's newest event is dropped.
     pub events: Vec<NewEvent>,
-    /// For a DAEMON service: how many instances match.
+    /// For a DAEMON service, the new desired count: the number of matching instances.
     #[serde(default)]
     pub desired_count: Option<u32>,
-    /// How its service deployment goes, in this order.
+    /// The steps to apply to the service deployment, in order.
     #[serde(default)]
     pub steps: Vec<RolloutStep>,
 }

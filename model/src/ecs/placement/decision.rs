@@ -1,56 +1,56 @@
-//! Why a task was placed where it was. Kept with the task, so that it can be told when its instance and the others are
-//! not what they were.
+//! The record of why a task was placed on its instance. It is stored with the task, so that the placement can still be
+//! explained after the instances have changed.
 
 use serde::{Deserialize, Serialize};
 
 use super::{PackField, SpreadField, Strategy};
 use crate::core::id::ClusterName;
 
-/// What the placer found when it chose an instance for a task.
+/// The placer's findings at the time when it chose an instance for a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// Who chose.
+    /// The method by which the instance was chosen.
     pub how: How,
-    /// The zone of the instance; empty when it has none.
+    /// The zone of the chosen instance. Empty if it has none.
     pub zone: String,
-    /// The cluster of the instance when it is not the task's.
+    /// The chosen instance's cluster, if that differs from the task's cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lender: Option<ClusterName>,
-    /// Instances that were asked: those of the cluster that are not deregistered.
+    /// The number of instances considered: the cluster's instances that are not deregistered.
     pub asked: u32,
-    /// Those among them that could take the task.
+    /// The number of considered instances that could run the task.
     pub fitting: u32,
-    /// What kept the others out first, and how many of them; the most frequent first. At most
-    /// [`crate::ecs::limits::DECISION_FILTERS`].
+    /// The first reason that excluded each of the other instances, with the number of instances for each reason, most
+    /// frequent first. At most [`crate::ecs::limits::DECISION_FILTERS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filtered: Vec<(String, u32)>,
-    /// What the strategies in force counted on the instance that was chosen, in their order: tasks for spread, what was
-    /// free for binpack.
+    /// Each strategy's value for the chosen instance, in strategy order: the task count for `spread`, the free amount
+    /// for `binpack`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub terms: Vec<(Strategy, u64)>,
 }
 
-/// Who chose the instance of a task.
+/// The method by which a task's instance was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum How {
-    /// The strategies.
+    /// The placement strategies ranked the eligible instances.
     Ranked,
-    /// Whoever started it.
+    /// The `StartTask` request named the instance.
     Named,
-    /// Its DAEMON service, which has a task on every instance.
+    /// The task belongs to a DAEMON service, which runs a task on every instance.
     Daemon,
 }
 
 // === impl Decision ===
 
 impl Decision {
-    /// An instance that was not chosen among others.
+    /// Creates the decision for an instance that was predetermined rather than ranked against others.
     pub fn given(how: How, zone: &str) -> Self {
         let (filtered, terms) = (Vec::new(), Vec::new());
         Self { how, zone: zone.to_owned(), lender: None, asked: 1, fitting: 1, filtered, terms }
     }
 
-    /// In one sentence.
+    /// Returns a one-sentence explanation of the decision.
     pub fn text(&self) -> String {
         match self.how {
             How::Named => return "The instance was specified in the request.".to_owned(),
@@ -77,7 +77,7 @@ impl Decision {
         text
     }
 
-    /// `spread over attribute:ecs.availability-zone (2 tasks in b)`.
+    /// Describes one strategy's value, such as `spread:attribute:ecs.availability-zone (2 tasks in b)`.
     fn term(&self, strategy: &Strategy, value: u64) -> String {
         let tasks = if value == 1 { "task" } else { "tasks" };
         match strategy {

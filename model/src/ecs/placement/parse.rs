@@ -11,7 +11,7 @@ use crate::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, 
 const CONSTRAINTS: usize = 10;
 const EXPRESSION_LENGTH: usize = 2000;
 
-/// Reads what a request asks of the placer.
+/// Parses a request's placement constraints and strategies.
 pub(crate) fn rules(
     constraints: &[pb::PlacementConstraint],
     strategy: &[pb::PlacementStrategy],
@@ -33,7 +33,7 @@ pub(crate) fn check_constraint_count(count: usize) -> Result<(), ApiError> {
     Err(ApiError::invalid(format!("Maximum number of placement constraints is {CONSTRAINTS}.")))
 }
 
-/// Reads an expression of the cluster query language; `what` is the member that it stands in.
+/// Parses an expression of the cluster query language. `what` is the name of the request field, for error messages.
 pub(crate) fn expression(what: &str, text: &str) -> Result<Expression, ApiError> {
     if !(1..=EXPRESSION_LENGTH).contains(&text.chars().count()) {
         let message = format!("{what} needs an expression of 1 to {EXPRESSION_LENGTH} characters.");

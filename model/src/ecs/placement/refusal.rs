@@ -1,4 +1,4 @@
-//! Why an instance cannot run a task. Services store these reasons.
+//! The reasons why an instance cannot run a task. Services store these reasons.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,67 +9,66 @@ use crate::ecs::instance_health::Impairment;
 use crate::ecs::resource::Shortage;
 use crate::volume::obstacle::Obstacle;
 
-/// Why an instance cannot take a task.
+/// A reason why an instance cannot run a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {
-    /// There is no such instance.
+    /// The instance does not exist.
     Missing,
-    /// The persistent volume of this name does not allow it.
+    /// The persistent volume with this name prevents the placement.
     Volume(String, Obstacle),
-    /// It is DRAINING.
+    /// The instance is not ACTIVE, for example because it is DRAINING.
     NotActive(InstanceStatus),
-    /// It was declared lost, or its agent ended.
+    /// The instance was declared lost, or its agent has shut down.
     Disconnected,
-    /// Its container runtime or its proxy hangs.
+    /// The instance's container runtime or proxy is unresponsive.
     Impaired(Impairment),
-    /// It lacks an attribute that the task definition requires.
+    /// The instance lacks an attribute that the task definition requires.
     Attribute(String),
-    /// An expression does not hold for it.
+    /// The instance does not match this `memberOf` expression.
     MemberOf(String),
-    /// It has a task of the service or group already, and each should have an instance of its own.
+    /// The instance already has a task of the service or group, which the `distinctInstance` constraint forbids.
     DistinctInstance,
-    /// It has as many tasks as an instance may have.
+    /// The instance already has the maximum number of tasks.
     Full(u32),
-    /// Too little is left of a resource.
+    /// The instance has too little left of a resource.
     Short(Shortage),
-    /// Its processor is of another architecture.
+    /// The instance has a different CPU architecture than the task needs.
     Architecture {
-        /// What the task definition asks for.
+        /// The architecture that the task definition requires.
         needed: String,
-        /// What the instance is; empty when it does not say.
+        /// The instance's architecture. Empty if the instance does not report one.
         has: String,
     },
-    /// It has just come, and a task of this DAEMON service is to start on it first.
+    /// The instance has just joined, and a task of this DAEMON service must start on it first.
     AwaitsDaemon(ServiceName),
 }
 
-/// An instance that cannot take a task.
+/// An instance, and the reasons why it cannot run a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// The instance.
     pub instance: InstanceId,
-    /// All that is in the way, in the order of the conditions.
+    /// Every reason that prevents the placement, in the order in which the conditions are checked.
     pub reasons: Vec<Reason>,
 }
 
-/// Tasks that found no place, as it is kept with their service: what the instances said, counted.
+/// The summary of a failed placement that is stored with the service: the instances' reasons, grouped and counted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// When they were tried last.
+    /// The time of the latest placement attempt.
     pub at: Timestamp,
-    /// How many found no place.
+    /// The number of tasks that could not be placed.
     pub unplaced: u32,
-    /// What was in the way, and on how many instances; the most frequent first. At most
+    /// Each reason with the number of instances that it excluded, most frequent first. At most
     /// [`crate::ecs::limits::REFUSAL_GROUPS`].
     pub groups: Vec<(String, u32)>,
-    /// The instance that came closest, and all that was in the way there.
+    /// The instance that came closest to fitting, and a description of all of its reasons.
     pub closest: Option<(InstanceId, String)>,
 }
 
 // === impl Reason ===
 
 impl Reason {
-    /// The resource that is short, if that is what it is.
+    /// Returns the resource shortage if that is the reason, otherwise `None`.
     pub fn shortage(&self) -> Option<Shortage> {
         match self {
             Self::Short(shortage) => Some(*shortage),
@@ -91,12 +90,12 @@ impl Reason {
 // === impl Refused ===
 
 impl Refused {
-    /// Whether another refusal says the same, if later.
+    /// Returns whether two summaries are equal apart from their time.
     pub fn says_the_same(&self, other: &Self) -> bool {
         (self.unplaced, &self.groups, &self.closest) == (other.unplaced, &other.groups, &other.closest)
     }
 
-    /// `5 instances: memory; 2: port 8080 taken`.
+    /// Formats grouped reasons, such as `5 instances: memory; 2: port 8080 taken`.
     pub fn text(groups: &[(String, u32)]) -> String {
         let mut text = String::new();
         for (place, (reason, instances)) in groups.iter().enumerate() {

@@ -1,54 +1,57 @@
-//! The arithmetic of a rolling deployment: from counts to how many tasks to start and to stop.
+//! The arithmetic of a rolling deployment: computes from task counts how many tasks to start and to stop.
 //!
-//! Four parts of a service: *current* tasks are of the primary deployment and stay; *old* ones are of deployments that
-//! are being replaced; *draining* and *unhealthy* ones are of the primary deployment and have to be replaced all the
-//! same, for their instance's sake or their own. Tasks that are not RUNNING are only counted among the current ones:
-//! elsewhere they serve nobody and are stopped without any arithmetic.
+//! A service's tasks fall into four categories. *Current* tasks belong to the primary deployment and stay. *Old* tasks
+//! belong to deployments that are being replaced. *Draining* and *unhealthy* tasks belong to the primary deployment but
+//! must still be replaced, because their instance is draining or their health check fails. Tasks that are not RUNNING
+//! are counted only if they are current: in the other categories they serve no traffic and are stopped unconditionally.
 //!
-//! Holds for every answer: RUNNING and PENDING tasks do not come to exceed the ceiling by what is started, and healthy
-//! tasks do not fall below the floor by what is stopped. Source: ECS API, `deploymentConfiguration`.
+//! Invariants: starts never take the number of RUNNING and PENDING tasks above the ceiling (`maximumPercent`), and
+//! stops never take the number of healthy tasks below the floor (`minimumHealthyPercent`). Source: ECS API,
+//! `deploymentConfiguration`.
 
-/// What a service has and is to have. RUNNING tasks are healthy or shaky: not known to be healthy, or known not to be.
+/// A service's actual and desired task counts. A RUNNING task counts as healthy only if it is known to be. Unknown
+/// health counts as not healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// How many current tasks there are to be.
+    /// The desired number of tasks of the primary deployment.
     pub(super) desired: u32,
-    /// The fewest healthy tasks.
+    /// The minimum number of healthy tasks.
     pub(super) floor: u32,
-    /// The most RUNNING and PENDING tasks.
+    /// The maximum number of RUNNING and PENDING tasks.
     pub(super) ceiling: u32,
-    /// RUNNING and PENDING tasks of every kind, those that are stopping included.
+    /// The number of RUNNING and PENDING tasks of every category, including those that are stopping.
     pub(super) occupied: u32,
-    /// Those of `occupied` that are about to make room, without any further doing.
+    /// The number of tasks in `occupied` that will stop without further action, and so free room under the ceiling.
     pub(super) leaving: u32,
-    /// Current tasks, PENDING ones included.
+    /// The number of current tasks (those of the primary deployment that stay), including PENDING ones.
     pub(super) current: u32,
-    /// Current tasks of which it is known that they are really there, and so can be spared.
+    /// The number of current tasks that are confirmed to exist, so that they can safely be counted as surplus.
     pub(super) current_settled: u32,
-    /// Those of `current_settled` that are healthy.
+    /// The number of tasks in `current_settled` that are healthy.
     pub(super) current_healthy: u32,
-    /// Old tasks that run and are not healthy.
+    /// The number of running tasks of old deployments that are not known to be healthy.
     pub(super) old_shaky: u32,
-    /// Old tasks that are healthy.
+    /// The number of healthy tasks of old deployments.
     pub(super) old_healthy: u32,
-    /// Tasks whose health check fails.
+    /// The number of tasks of the primary deployment whose health check fails.
     pub(super) unhealthy: u32,
-    /// Tasks on DRAINING instances that run and are not healthy.
+    /// The number of running tasks on DRAINING instances that are not known to be healthy.
     pub(super) draining_shaky: u32,
-    /// Tasks on DRAINING instances that are healthy.
+    /// The number of healthy tasks on DRAINING instances.
     pub(super) draining_healthy: u32,
 }
 
-/// How many tasks to start.
+/// The number of tasks to start now, and the number that must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Starts {
-    /// So many.
+    /// The number of tasks to start now.
     pub(super) now: u32,
-    /// So many more, were it not for the ceiling, and no room is about to come.
+    /// The number of further tasks that are needed, but that the ceiling blocks even after the stopping tasks have
+    /// ended.
     pub(super) blocked: u32,
 }
 
-/// How many tasks to stop, by part.
+/// The number of tasks to stop in each category.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stops {
     pub(super) old_shaky: u32,
@@ -56,16 +59,16 @@ pub(super) struct Stops {
     pub(super) unhealthy: u32,
     pub(super) draining_shaky: u32,
     pub(super) draining_healthy: u32,
-    /// Surplus current tasks that are not healthy.
+    /// Surplus tasks of the primary deployment that are not known to be healthy.
     pub(super) current_shaky: u32,
-    /// Surplus current tasks that are.
+    /// Surplus tasks of the primary deployment that are healthy.
     pub(super) current_healthy: u32,
 }
 
 // === impl Counts ===
 
 impl Counts {
-    /// What to start: what is missing, as far as the ceiling allows.
+    /// Computes how many tasks to start: the missing ones, as far as the ceiling allows.
     pub(super) fn starts(&self) -> Starts {
         let wanted = self.desired.saturating_sub(self.current);
         let room = self.ceiling.saturating_sub(self.occupied);
@@ -73,20 +76,22 @@ impl Counts {
         Starts { now: wanted.min(room), blocked: wanted.saturating_sub(room_soon) }
     }
 
-    /// What to stop, when `starts` is what can be started and `unplaced` of it found no instance.
+    /// Computes how many tasks to stop. `starts` is the result of [`Self::starts`], and `unplaced` is the number of
+    /// those tasks that fit on no instance.
     pub(super) fn stops(&self, starts: Starts, unplaced: u32) -> Stops {
         let mut healthy = self.current_healthy + self.old_healthy + self.draining_healthy;
         let mut blocked = starts.blocked;
         let mut stops = Stops::default();
 
-        // Shaky old tasks may be all there is: they go once the floor is reached without them, or for a successor that
-        // has no room.
+        // Old tasks that are not known to be healthy may be the only ones serving. Stop them only once the floor is
+        // reached without them, or to make room under the ceiling for a replacement.
         let needed = self.floor.saturating_sub(healthy);
         stops.old_shaky = self.old_shaky.saturating_sub(needed).max(self.old_shaky.min(blocked));
         blocked = blocked.saturating_sub(stops.old_shaky);
 
-        // Those to be replaced wait until their successors are healthy. One that fails its health check makes way for a
-        // successor that finds no place; the resources of a DRAINING instance would not help that one.
+        // Unhealthy and draining tasks wait until their replacements are healthy. An unhealthy task also makes way for
+        // a replacement that fits on no instance. A draining task does not, because the replacement cannot use a
+        // DRAINING instance.
         let needed = self.desired.saturating_sub(healthy);
         let spare = (self.unhealthy + self.draining_shaky).saturating_sub(needed);
         stops.unhealthy = self.unhealthy.min(spare.max(blocked.saturating_add(unplaced)));

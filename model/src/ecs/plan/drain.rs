@@ -1,8 +1,8 @@
-//! Draining instances: what happens at the deadline, how far a drain is, and what it waits for.
+//! Draining instances: enforces drain deadlines, and reports a drain's progress and the tasks that block it.
 //!
-//! Replacing the tasks of services is the service planner's work, within the bounds of their deployment configuration.
-//! This planner only sees to the deadline: what is left then is told to stop, whatever the bounds say. Tasks of DAEMON
-//! services are left to their planner, which stops them once all others are gone.
+//! The service planner replaces service tasks, within the bounds of their deployment configuration. This planner only
+//! enforces the deadline, at which it stops the remaining tasks regardless of those bounds. Tasks of DAEMON services
+//! are left to the service planner, which stops them once all other tasks have stopped.
 
 use crate::core::id::TaskId;
 use crate::core::time::Timestamp;
@@ -14,38 +14,37 @@ use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::Plan;
 use crate::state::State;
 
-/// How far a drain is.
+/// The phase of an instance's drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Tasks are still on the instance.
     Draining,
-    /// None is.
+    /// No tasks remain on the instance.
     Done,
-    /// Its agent is gone. Its services are served elsewhere, and nobody knows what became of what was on it.
+    /// The instance is disconnected and still has tasks, whose status is unknown. Their services run replacements
+    /// elsewhere.
     Lost,
-    /// It is not DRAINING.
+    /// The instance is not DRAINING.
     NotDraining,
 }
 
 /// A task that a drain waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// The task.
     pub task: TaskId,
-    /// What it waits for, for people.
+    /// A human-readable explanation of why the task is still on the instance.
     pub reason: String,
 }
 
-/// How far a drain is, and what it waits for.
+/// The phase of a drain, and the tasks that block it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// How far it is.
     pub phase: Phase,
-    /// The tasks in its way.
+    /// The tasks that have not stopped yet.
     pub blockers: Vec<Blocker>,
 }
 
-/// Stops what is left where the deadline has passed.
+/// Stops the remaining tasks on draining instances whose deadline has passed.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for instance in view.instances().filter(|instance| instance.status == InstanceStatus::Draining) {
@@ -64,7 +63,7 @@ pub fn plan(view: &State, now: Timestamp) -> Plan {
     plan
 }
 
-/// How far the drain of an instance is.
+/// Returns the progress of an instance's drain.
 pub fn progress(view: &State, instance: &ContainerInstance, now: Timestamp) -> Progress {
     if instance.status != InstanceStatus::Draining {
         return Progress { phase: Phase::NotDraining, blockers: Vec::new() };
@@ -120,7 +119,7 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
             attachment.claim.name
         );
     }
-    // A deployment has to leave protected tasks alone that it replaces, wherever they are.
+    // A deployment cannot stop a protected task that it replaces, even on a draining instance.
     let is_replaced = service.primary().is_some_and(|primary| task.deployment() != Some(primary.id));
     if let Some(until) = view.protected_until(task.id, now).filter(|_| is_replaced) {
         let seconds = until.since(now).as_secs();
@@ -131,7 +130,7 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
     of_service(view, service)
 }
 
-/// Why a service still needs its task on a DRAINING instance.
+/// Explains why a service still needs its task on a DRAINING instance.
 fn of_service(view: &State, service: &Service) -> String {
     if service.status != ServiceStatus::Active {
         return "its service is being deleted".to_owned();

@@ -1,4 +1,5 @@
-//! Which GPUs of its instance a task gets: ids are chosen before the log, like everything else.
+//! Assigns an instance's GPUs to tasks. Like all decisions, the GPU ids are chosen before the command enters the Raft
+//! log.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use crate::core::id::InstanceId;
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// Gives the tasks that need GPUs those that are free where they were placed, each as if those before it had theirs.
+/// Assigns free GPUs of its instance to each placed task that needs them. GPUs given to earlier tasks in the slice
+/// count as taken.
 pub fn assign(view: &State, tasks: &mut [Task]) {
     let mut left: BTreeMap<InstanceId, Vec<String>> = BTreeMap::new();
     for task in tasks.iter_mut().filter(|task| task.needs.gpus > 0 && task.is_placed()) {
@@ -16,7 +18,7 @@ pub fn assign(view: &State, tasks: &mut [Task]) {
     }
 }
 
-/// The GPUs of an instance that none of its tasks has.
+/// Returns the ids of an instance's GPUs that no task holds.
 pub fn free(view: &State, id: InstanceId) -> Vec<String> {
     let Some(instance) = view.instance(id) else { return Vec::new() };
     let holders: Vec<&Task> =
@@ -52,7 +54,8 @@ mod tests {
         machine.start(tasks.to_vec());
         assert_eq!(free(&machine.state, InstanceId::new(1)), ["gpu-2"]);
 
-        // Decided from the same view as the first: that GPU is gone, though there is another.
+        // The rival task was assigned `gpu-0` from the same view as task 1. It is rejected, even though another GPU is
+        // free.
         let start = StartTasks { service: None, tasks: rival.to_vec() };
         let Outcome::Started { refused } = machine.must(Command::StartTasks(start)) else {
             panic!("it starts tasks")

@@ -1,16 +1,17 @@
-//! Declares instances lost that no controller has heard of for too long.
+//! Declares instances lost when no controller has received their heartbeat for too long.
 //!
-//! Silence is not proof: the controllers may be the ones that are cut off. So the more of a zone is silent at once, the
-//! more careful this is.
+//! Silence does not prove a failure, because the controllers may be the ones that are cut off. So the larger the share
+//! of a zone that is silent at once, the more cautious the planner is.
 //!
-//! * While **every** connected instance is silent, nobody is declared lost: there is nowhere to move tasks to, and the
-//!   likeliest explanation is on this side.
-//! * While at least [`GONE_PERCENT`] of a zone is gone (silent, or declared lost and not back), one instance of the zone
-//!   is declared lost per `instance_lost_after`. A zone of one or two instances is no exception: its first one goes at
-//!   once, because nothing was declared lost just before it.
-//! * Otherwise an instance is lost as soon as it was silent for `instance_lost_after`.
+//! * While **every** connected instance is silent, none is declared lost: there is nowhere to move tasks to, and the
+//!   likeliest cause is on the controllers' side.
+//! * While at least [`GONE_PERCENT`] of a zone is unreachable (silent, or declared lost and not back), one instance of
+//!   the zone is declared lost per `instance_lost_after`. This also holds for a zone of one or two instances: its first
+//!   instance is declared lost without extra delay, because none was declared lost just before it.
+//! * Otherwise an instance is lost as soon as it has been silent for `instance_lost_after`.
 //!
-//! What was declared lost, and when, is in the view; so a new leader keeps the pace of the old one.
+//! The view records which instances were declared lost and when, so a new leader continues at the same rate as the old
+//! one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,15 +25,15 @@ use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 
-/// From this share of a zone on, silence is taken for an accident of the zone rather than of its instances.
-/// Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
+/// The percentage of unreachable instances from which the silence is treated as a failure of the whole zone rather than
+/// of single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
 pub const GONE_PERCENT: usize = 55;
 
-/// For how long an agent that has ended may still be heard of.
+/// How long after an agent shuts down its stale heartbeats may still be reported.
 const ECHO: Duration = Duration::from_secs(6);
 
-/// Plans which of the silent instances are lost. `silent` has the connected instances without a live session, and for
-/// how long they had none.
+/// Decides which of the silent instances to declare lost. `silent` maps each connected instance without a live session
+/// to how long it has had none.
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
     let zones = zones(view, silent);
     let mut plan = Plan::default();
@@ -49,8 +50,9 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
     plan
 }
 
-/// Declares those back that were heard of again. One whose agent has just ended was heard of a moment ago; only when it goes
-/// on like that it is there, and what told of its end came late.
+/// Returns the commands that mark instances as connected again after a heartbeat. Heartbeats within [`ECHO`] of an
+/// agent's shutdown may be stale and are ignored. If they continue beyond that, the agent is running and the shutdown
+/// notice was applied late.
 pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Command> {
     let is_back = |id: &&InstanceId| {
         let ended_at = view.instance(**id).and_then(|instance| instance.agent_ended_at);
@@ -63,16 +65,16 @@ pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Comma
         .collect()
 }
 
-/// What is known of the instances of one zone, deregistered ones left out.
+/// The liveness of one zone's instances, excluding deregistered ones.
 #[derive(Default)]
 struct Zone {
-    /// Connected and heard of.
+    /// The number of connected instances with a live session.
     heard: usize,
-    /// Connected and silent, and for how long.
+    /// The connected instances without a live session, each with how long it has been silent.
     silent: Vec<(Duration, InstanceId)>,
-    /// Declared lost and not back.
+    /// The number of instances that were declared lost and have not returned.
     lost: usize,
-    /// When the last of those was.
+    /// The latest time at which one of the `lost` instances was declared lost.
     last_lost_at: Option<Timestamp>,
 }
 
@@ -119,7 +121,7 @@ impl Zone {
                 return;
             }
             if allowed == 0 {
-                // Out of turn: the zone is slowed, or the plan is full.
+                // This instance must wait, because the zone is rate-limited or the plan is full.
                 plan.wake_at(if slowed { not_before.max(now) } else { now });
                 return;
             }

@@ -1,7 +1,9 @@
-//! Interrupted instances: their hours, and the end of what tasks of FARGATE_SPOT have there.
+//! Plans Spot interruptions: starts and ends them according to an instance's Spot hours, and stops the FARGATE_SPOT
+//! tasks of interrupted instances.
 //!
-//! A service's task is replaced first, which is its planner's work; here it is stopped when its notice is over. What no service
-//! wants has no successor to wait for, and uses its notice to end.
+//! The service planner replaces a service's task first, and this planner stops the task in time for it to exit within
+//! the notice period. A standalone task has no replacement to wait for, so it is stopped at once and can use the notice
+//! period to shut down.
 
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::Plan;
 use crate::state::State;
 
-/// How long a container has to end that says nothing else. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
+/// The stop timeout of a container that does not set its own. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Plans for every instance.
+/// Applies the Spot hours of every instance, and stops the Spot tasks that are due on interrupted instances.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for instance in view.instances().filter(|instance| instance.status != InstanceStatus::Inactive) {
@@ -76,7 +78,7 @@ fn end_tasks(
     plan.stop(view, &over, StopCode::SpotInterruption, REASON);
 }
 
-/// How long its slowest container may take to end.
+/// Returns the longest stop timeout among a task's containers, capped at the notice period.
 fn stop_timeout(view: &State, task: &Task) -> Duration {
     let definition = view.task_definition(&task.definition);
     let containers = definition.iter().flat_map(|known| &known.definition.container_definitions);

@@ -1,14 +1,16 @@
-//! The placer: which instance gets a task.
+//! The placer, which chooses the instance for a task.
 //!
-//! Filters leave the instances that can take it, and strategies rank those in turn. Among equals the least loaded one is
-//! taken, and the id of the instance breaks the last tie: the answer is the one that a full scan gives, and the same
-//! every time (`tests` has that scan).
+//! Filters select the instances that can run the task, and the strategies rank them in order. Ties go to the least
+//! loaded instance, and then are broken by instance id. The result is deterministic, and equals that of a full scan
+//! (which `tests` implements).
 //!
-//! A placer is made once for many tasks of one kind. It ranks the fleet at its first placement and afterwards only what
-//! that placement changed, so a placement costs the logarithm of the fleet rather than the fleet.
+//! One placer is built for many tasks of the same kind. It ranks the whole fleet for its first placement, and
+//! afterwards re-ranks only what the last placement changed, so the cost of a placement is logarithmic in the size of
+//! the fleet.
 //!
-//! Spread counts the tasks of the service or group that are there to stay: on instances that take tasks, and not about
-//! to be stopped. What leaves must not keep its successor away. `distinctInstance` counts every task that is not over.
+//! `spread` counts only the tasks of the service or group that will stay: those on instances that accept tasks, and
+//! that are not about to be stopped. A task that is leaving must not repel its replacement. `distinctInstance` counts
+//! every task that has not stopped.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -39,76 +41,77 @@ mod ranked;
 mod reserve;
 mod share;
 
-/// What a placer is made for.
+/// The inputs of a [`Placer`].
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The state that placements are decided on.
     pub view: &'a State,
-    /// Whose instances are asked.
+    /// The cluster whose instances are considered.
     pub cluster: &'a ClusterName,
-    /// Whether it is for tasks of Fargate, see [`fargate::hosts`].
+    /// Whether the tasks are Fargate tasks, which may use other clusters' instances. See [`fargate::hosts`].
     pub is_fargate: bool,
-    /// Constraints and strategies of the service or the call.
+    /// The constraints and strategies of the service or the request.
     pub rules: &'a PlacementRules,
     /// Required attributes and constraints of the task definition.
     pub facts: &'a Facts,
-    /// Whose tasks are counted.
+    /// The existing tasks that `spread` and `distinctInstance` count.
     pub counted: Counted<'a>,
-    /// Instances of this zone are taken before all others.
+    /// The preferred zone, whose instances rank above all others.
     pub zone: Option<&'a str>,
-    /// For the strategy `random`.
+    /// The seed for the `random` strategy.
     pub seed: u64,
 }
 
-/// The tasks that spread and `distinctInstance` count.
+/// The tasks that `spread` and `distinctInstance` count.
 #[derive(Clone, Copy, Debug)]
 pub enum Counted<'a> {
-    /// Those of a service.
+    /// The tasks of a service.
     Service {
-        /// The service.
         key: &'a ServiceKey,
-        /// Those among them that are about to be stopped or replaced, which spread does not count.
+        /// The service's tasks that are about to be stopped or replaced, which `spread` does not count.
         leaving: &'a BTreeSet<TaskId>,
     },
-    /// Those of a group that no service wants.
+    /// The standalone tasks of the task group with this name.
     Group(&'a str),
 }
 
-/// Places tasks, each as if those before it were on their instances already.
+/// Places tasks one at a time, accounting for the resources of the tasks that it placed earlier.
 pub struct Placer<'a> {
     request: Request<'a>,
     strategy: &'a [Strategy],
     conditions: Conditions<'a>,
-    /// The group of what is placed.
+    /// The task group of the tasks being placed.
     group: Cow<'a, str>,
-    /// By id. Deregistered instances are left out, and so are those outside the capacity provider that the rules require.
+    /// The candidate instances, sorted by id. Deregistered instances are left out, and so are those outside the
+    /// capacity provider that the rules require.
     candidates: Vec<Candidate<'a>>,
     ranked: Option<Ranked<'a>>,
 }
 
-/// An instance and what this placer put on it.
+/// An instance, with the tasks that have been placed on it during this plan.
 struct Candidate<'a> {
     instance: &'a ContainerInstance,
-    /// What its tasks hold with those placed here and what is kept for daemons; as in the view until the first.
+    /// The resources held on the instance, including tasks placed during this plan and reservations for daemons. `None`
+    /// while that equals the value in the view.
     held: Option<Box<Requirements>>,
-    /// Tasks placed here.
+    /// The number of tasks placed on the instance during this plan.
     placed: u32,
-    /// Those among them that are of another placer.
+    /// The number of tasks in `placed` that another placer placed for a different task group.
     foreign: u32,
-    /// It is kept free for somebody else.
+    /// Whether the instance is reserved for another queued task.
     is_kept: bool,
-    /// For the strategy `random`: when its next turn comes. Every instance takes turns at random intervals of its own,
-    /// so whose turn it is follows no pattern, and only the one whose turn it was needs a new one.
+    /// For the `random` strategy, the virtual time of the instance's next turn; the lowest wins. Each instance advances
+    /// by its own random intervals, so the order has no pattern and only the chosen instance needs a new value.
     turn: u64,
-    /// Tasks that spread counts.
+    /// The number of tasks on the instance that `spread` counts: those of the service or group that are not leaving.
     staying: u32,
-    /// Tasks of the service or group that are not over.
+    /// The number of tasks of the service or group on the instance that have not stopped.
     group: u32,
-    /// A DAEMON service whose task comes first.
+    /// A DAEMON service whose task must start on the instance before other tasks.
     awaits: Option<&'a ServiceName>,
 }
 
-/// The strategies in force: ECS's default for services when there are none.
+/// Returns the effective strategies: the given ones, or ECS's default for services if there are none.
 pub(super) fn in_force(strategy: &[Strategy]) -> &[Strategy] {
     static DEFAULT: LazyLock<[Strategy; 2]> = LazyLock::new(|| {
         [
@@ -122,7 +125,7 @@ pub(super) fn in_force(strategy: &[Strategy]) -> &[Strategy] {
     }
 }
 
-/// A number that looks random and follows from the seed and what it is for.
+/// Returns a deterministic pseudo-random number derived from `seed`, `id` and `round`.
 pub(super) fn shuffled(seed: u64, id: u128, round: u32) -> u64 {
     let salt = u128::from(seed) << 64 | u128::from(round);
     Ids::from_seed(id ^ salt).short()
@@ -131,7 +134,7 @@ pub(super) fn shuffled(seed: u64, id: u128, round: u32) -> u64 {
 // === impl Counted ===
 
 impl<'a> Counted<'a> {
-    /// The group that the tasks are of.
+    /// Returns the name of the task group that the counted tasks belong to.
     fn group(self) -> Cow<'a, str> {
         match self {
             Self::Service { key, .. } => Cow::Owned(format!("service:{}", key.name)),
@@ -143,7 +146,7 @@ impl<'a> Counted<'a> {
 // === impl Placer ===
 
 impl<'a> Placer<'a> {
-    /// Reads the fleet and the tasks to count.
+    /// Collects the candidate instances, and counts the existing tasks of the service or group on each.
     pub fn new(request: &Request<'a>) -> Self {
         let view = request.view;
         let pool = required_by(request.rules);
@@ -194,7 +197,7 @@ impl<'a> Placer<'a> {
         placer
     }
 
-    /// Places one task, or says of every instance what was in the way.
+    /// Places one task. If it fits nowhere, returns every instance's reasons.
     pub fn place(&mut self, needs: &Requirements) -> Result<InstanceId, Refusals> {
         let mut ranked = self.ranked(needs);
         let chosen = self.choose(&mut ranked);
@@ -202,7 +205,7 @@ impl<'a> Placer<'a> {
         chosen.ok_or_else(|| self.refusals(needs))
     }
 
-    /// The same, and says why there.
+    /// Places one task like [`Self::place`], and also returns the record of why the instance was chosen.
     pub fn decide(&mut self, needs: &Requirements) -> Result<(InstanceId, Decision), Refusals> {
         let mut ranked = self.ranked(needs);
         let decision = self.decision(&mut ranked);
@@ -220,7 +223,7 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The ranking for tasks with these needs: the last one, if that is what it was for.
+    /// Returns the ranking for tasks with these needs, reusing the cached one if it was built for the same needs.
     fn ranked(&mut self, needs: &Requirements) -> Ranked<'a> {
         match self.ranked.take() {
             Some(ranked) if ranked.needs == *needs => ranked,
@@ -240,7 +243,7 @@ impl<'a> Placer<'a> {
         Some(id)
     }
 
-    /// What speaks for the candidate that comes next.
+    /// Builds the decision record for the best candidate, before it is taken from the ranking.
     fn decision(&self, ranked: &mut Ranked<'a>) -> Option<Decision> {
         let best = ranked.ranking.best()?;
         let terms = self.strategy.iter().zip(best.ranks);
@@ -256,7 +259,8 @@ impl<'a> Placer<'a> {
         })
     }
 
-    /// Places one task on an instance that somebody else chose. Strategies are not asked.
+    /// Places one task on an instance that the caller chose. Constraints and resources are checked, but strategies are
+    /// ignored.
     pub fn place_on(&mut self, id: InstanceId, needs: &Requirements) -> Result<(), Refusal> {
         let at = self.find(id).ok_or_else(|| Refusal { instance: id, reasons: vec![Reason::Missing] })?;
         let reasons = self.conditions.reasons(&self.situation(&self.candidates[at]), needs);
@@ -269,7 +273,8 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
-    /// What every instance answers to a task with these needs; no reason is in the way on one that can take it.
+    /// Returns each instance's reasons why it cannot run a task with these needs. An instance that can run the task has
+    /// no reasons.
     pub fn answers(&self, needs: &Requirements) -> Refusals {
         self.refusals(needs)
     }
@@ -328,7 +333,7 @@ impl<'a> Placer<'a> {
         ranked
     }
 
-    /// Ranks a candidate if it can take one more task.
+    /// Adds a candidate to the ranking if it can run one more task, and otherwise records why it is excluded.
     fn offer(&self, ranked: &mut Ranked<'a>, at: usize) {
         let candidate = &self.candidates[at];
         match self.conditions.first_reason(&self.situation(candidate), &ranked.needs) {
@@ -338,7 +343,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// What is the candidate's own of its score.
+    /// Returns the part of a candidate's score that depends only on the candidate. The ranking adds the task counts for
+    /// spreading over attributes.
     fn score(&self, candidate: &Candidate<'a>) -> Score {
         let instance = candidate.instance;
         let id = instance.id.number();
@@ -369,12 +375,14 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// The time between one turn and the next; small enough for the turns of a full instance to add up.
+/// Returns the random interval between two of an instance's turns under the `random` strategy. It is small enough that
+/// the sum over a full instance's tasks cannot overflow.
 fn interval(seed: u64, id: InstanceId, turn: u32) -> u64 {
     shuffled(seed, id.number(), turn) >> 16
 }
 
-/// How much of it is held: of CPU or memory, whichever is more.
+/// Returns an instance's load in parts per million: the reserved share of its CPU or of its memory, whichever is
+/// higher.
 fn load_ppm(candidate: &Candidate<'_>) -> u64 {
     let (capacity, held) = (&candidate.instance.capacity, candidate.held());
     let share = |held: u32, offered: u32| u64::from(held) * 1_000_000 / u64::from(offered).max(1);
@@ -396,7 +404,7 @@ impl Candidate<'_> {
         self.held.as_deref().unwrap_or(&self.instance.held)
     }
 
-    /// Tasks that run on it or are on their way.
+    /// Returns the number of running and pending tasks on the instance, including those placed during this plan.
     fn tasks(&self) -> u32 {
         self.instance.running_count + self.instance.pending_count + self.placed
     }

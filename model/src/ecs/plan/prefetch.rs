@@ -1,6 +1,6 @@
-//! Images that a deployment is about to need, and the hosts that are to have them before its tasks arrive.
+//! Chooses the images of a deployment to prefetch, and the hosts that should pull them before its tasks arrive.
 //!
-//! A hint and no more: a host that does not hear of it, or cannot pull, pulls when the task comes.
+//! Prefetching is only a hint: a host that misses it, or fails to pull, pulls the image when the task arrives.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use crate::ecs::view::fit::Conditions;
 use crate::ecs::view::launch::{Launching, is_in_pool};
 use crate::state::State;
 
-/// Hosts that fetch for each task that is wanted.
+/// The number of hosts that prefetch images for each task still to be placed.
 const HOSTS_PER_TASK: usize = 3;
 
-/// What hosts are to fetch for a deployment.
+/// The images to prefetch for a deployment, and the hosts that should pull them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prefetch {
-    /// References, each once. Those that take credentials of their own are left out.
+    /// Distinct image references. Images that need repository credentials are left out.
     pub images: Vec<String>,
-    /// The hosts.
+    /// The hosts that should pull the images.
     pub instances: Vec<InstanceId>,
 }
 
-/// What the deployment of a service that is under way is to have fetched; none when none is under way, or when all of its
-/// tasks are placed: whoever has a task pulls anyway.
+/// Returns the images and hosts to prefetch for the service's in-progress deployment. Returns `None` if no deployment
+/// is in progress, or if all its tasks are placed, since a host with a task pulls the images anyway.
 ///
-/// Every host that may get one of the tasks to come fetches, but no more than a few for each: in a large fleet those where
-/// the service runs already come first.
+/// Any host that may receive one of the remaining tasks prefetches, up to `HOSTS_PER_TASK` hosts per task. In a large
+/// fleet, hosts that already run the service are preferred.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
     let is_placed =
@@ -63,7 +63,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     Some(Prefetch { images: images(definition), instances })
 }
 
-/// References of images, each once.
+/// Returns the distinct image references of the task definition that can be prefetched.
 fn images(definition: &TaskDefinition) -> Vec<String> {
     let mut images: Vec<String> = Vec::new();
     for container in &definition.definition.container_definitions {

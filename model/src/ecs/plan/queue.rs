@@ -1,17 +1,18 @@
-//! The queue of a cluster: one-off tasks that wait, because their callers asked for it or because capacity is being added.
+//! Plans a cluster's queue: the standalone tasks that wait because the caller requested queueing or because capacity is
+//! being added.
 //!
-//! * Tasks of a higher priority come first, whatever else holds. Within a priority those who run least take turns: of
-//!   the parties (a party is a `startedBy` and a group) the one whose one-off tasks hold the smallest share of the
-//!   cluster, of CPU, memory or GPUs, whichever is most; each takes its oldest task. See [`order`].
-//! * A task that fits nowhere now holds up nobody: whoever comes after it and fits is placed.
-//! * Nor is a large one passed for ever by small ones. The first that is passed though it has waited for [`PATIENCE`],
-//!   and that would fit if one-off tasks ended, gets a **claim**, unless one of its priority has one. From then on it
-//!   comes first in its priority, and the instance that comes closest to it is kept free of tasks that come after it;
-//!   the number of instances that are kept doubles as the claim ages, up to half of those that could take it. See
-//!   [`claim`].
-//! * A task whose deadline has passed and that still fits nowhere is stopped, and told what came closest.
+//! * Tasks with a higher priority always come first. Within a priority, tasks are ordered by fair share between parties
+//!   (a party is a `startedBy` value and a group). The party whose standalone tasks hold the smallest share of the
+//!   cluster goes next, with its oldest task. A task's share is the largest of its CPU, memory, GPU and disk shares.
+//!   See [`order`].
+//! * A task that does not fit anywhere does not block the queue: later tasks that fit are placed.
+//! * Small tasks cannot starve a large one. The first task that is overtaken after waiting for [`PATIENCE`], and that
+//!   would fit if standalone tasks ended, gets a **claim**, unless another task of its priority has one. It then comes
+//!   first in its priority, and the instance closest to fitting it is reserved against later tasks. The number of
+//!   reserved instances doubles as the claim ages, up to half of the instances that could take the task. See [`claim`].
+//! * A task that still does not fit at its deadline is stopped, with a reason that names the closest matching instance.
 //!
-//! Services and calls that do not queue are not held back by anything here. A service places its own waiting tasks.
+//! The queue does not delay services, or calls that do not request queueing. A service places its own waiting tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,21 +34,21 @@ mod claim;
 mod kinds;
 mod order;
 
-/// How long a task waits before instances are kept free for it.
+/// How long a queued task must wait before instances can be reserved for it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where a task is in its queue.
+/// A task's position in its cluster's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// How many come before it.
+    /// The number of tasks ahead of this task.
     pub before: usize,
-    /// How many wait.
+    /// The total number of tasks in the queue.
     pub waiting: usize,
-    /// For how many instances it has the claim.
+    /// The number of instances reserved for this task.
     pub kept: usize,
 }
 
-/// Plans for one cluster.
+/// Plans one cluster's queue: places the queued tasks that fit, and stops those that timed out.
 pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) -> Plan {
     let mut plan = Plan::default();
     if view.queued_in(cluster).next().is_none() {
@@ -78,22 +79,22 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) 
     plan
 }
 
-/// One look at a queue.
+/// The state of one planning pass over a queue.
 struct Round<'a> {
     now: Timestamp,
     kinds: Kinds<'a>,
     placed: Vec<Task>,
-    /// Those whose time is over.
+    /// The tasks that did not fit and whose deadline has passed.
     overdue: Vec<&'a Task>,
-    /// Priorities of which a task has a claim to something.
+    /// The priorities in which a task already has instances reserved.
     claimed: BTreeSet<i32>,
-    /// The first that found no place and may have a claim.
+    /// The first task that did not fit and is eligible for a claim (a reservation of instances).
     passed: Option<TaskId>,
-    /// The same, once another was placed after it.
+    /// The task that gets a claim: set to `passed` once a later task has overtaken it.
     claim: Option<TaskId>,
 }
 
-/// Where a task is that waits; nothing when it does not.
+/// Returns the task's position in the queue, or `None` if the task is not queued.
 pub fn position(view: &State, task: &Task, now: Timestamp) -> Option<Position> {
     if !task.is_queued() {
         return None;
@@ -119,7 +120,8 @@ fn priority(task: &Task) -> i32 {
     task.scheduling.queue.map_or(0, |queue| queue.priority)
 }
 
-/// Gives up those whose time is over. What kept them out is the same for all of one kind.
+/// Returns the commands that stop the queued tasks that timed out. Tasks of one kind have the same stop reason, and
+/// share a command.
 fn expiries<'a>(overdue: &[&'a Task], kinds: &mut Kinds<'a>) -> Vec<Command> {
     let mut stops: Vec<StopTasks> = Vec::new();
     for task in overdue {
@@ -138,7 +140,7 @@ fn expiries<'a>(overdue: &[&'a Task], kinds: &mut Kinds<'a>) -> Vec<Command> {
 // === impl Round ===
 
 impl<'a> Round<'a> {
-    /// Finds a place for the task whose turn it is; says whether there was one.
+    /// Tries to place the next task of the queue, and returns whether it was placed.
     fn place(&mut self, task: &'a Task) -> bool {
         if let Some((instance, decision)) = self.kinds.place(task) {
             let mut task = Task { instance, ..task.clone() };

@@ -1,16 +1,17 @@
-//! The best of many, again and again, while the counts that make it the best change.
+//! A priority queue that repeatedly yields the best instance while the task counts that determine the ranking change.
 //!
-//! Strategies rank by what is a member's own (how much is free on an instance) and by what it shares with others (how
-//! many tasks its zone has). Members stand in a tree with a level for each thing that is shared: below one branch of the
-//! level of zones are the members of one zone, below one of the next level those of one rack of it. In a leaf only what
-//! is the members' own decides, so it keeps them in a heap; a branch keeps its children by the score of their best.
+//! Placement strategies rank a member (an instance) by its own values, such as its free resources, and by values that
+//! it shares with other members, such as the task count of its zone. Members are stored in a tree with one level for
+//! each shared attribute: a branch at the zone level holds the members of one zone, and a branch at the next level
+//! holds, for example, one rack of that zone. Within a leaf only the members' own values differ, so a leaf keeps its
+//! members in a heap. A branch orders its children by the score of their best member.
 //!
-//! What changes is ranked anew and nothing else: a member that was taken within its leaf, a count at the branches that
-//! stand for it, and their ancestors as far as their best is another.
+//! Only what changed is re-ranked: the leaf from which a member was taken, the branches that represent a changed count,
+//! and their ancestors as long as their best member changes.
 //!
-//! Holds at all times: the member that [`Ranking::pop`] gives is the least by full score of all that are in. For below
-//! one branch what is shared at its level is equal, so the order of its members does not depend on that; and where two
-//! branches are compared, everything from their level down is filled in.
+//! Invariant: [`Ranking::pop`] returns the member with the lowest full score. This holds because all members below a
+//! branch have the same shared value at that level, so their order does not depend on it, and because two branches are
+//! compared with all ranks from their level down filled in.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -18,50 +19,51 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use crate::ecs::limits::STRATEGIES;
 use crate::ecs::placement::{SpreadField, Strategy};
 
-/// What decides between members; the lower one wins. The order of the fields is the policy.
+/// The sort key of a member of the ranking; lower wins. Fields are compared in order, so their order sets the ranking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
-    /// What comes before every strategy.
+    /// A rank that takes precedence over all placement strategies.
     pub(super) class: u64,
-    /// A rank for each strategy, in their order.
+    /// One rank for each placement strategy, in the order of the strategies.
     pub(super) ranks: [u64; STRATEGIES],
-    /// What decides when the strategies do not.
+    /// The tie-breaker for members that all strategies rank equally.
     pub(super) tie: u64,
-    /// The id, so that there is always one answer.
+    /// The final tie-breaker, which makes the order total.
     pub(super) id: u128,
 }
 
-/// Whether it is good to share with many or with few.
+/// Whether the ranking favours groups (such as zones) with few tasks or with many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Prefer {
-    /// For placing.
+    /// Favours the group with the fewest tasks. Used to place tasks.
     Fewest,
-    /// For taking away.
+    /// Favours the group with the most tasks. Used for scale-in.
     Most,
 }
 
-/// The members that share everything that is shared: a leaf of the tree.
+/// Identifies a cell: a leaf of the ranking tree, whose members have equal values for all spread attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CellId(usize);
 
-/// Members by rank. `'a` is what the values of attributes are borrowed from.
+/// A set of members (instances) ordered by score. Attribute names and values are borrowed for `'a`.
 pub(super) struct Ranking<'a> {
     prefer: Prefer,
-    /// Which strategies spread over an attribute, by their place, and its name: the levels below the root.
+    /// The tree levels below the root: for each strategy that spreads over an attribute, the strategy's index and the
+    /// attribute's name.
     levels: Vec<(usize, &'a str)>,
     groups: Vec<Group>,
     group_by_value: BTreeMap<(usize, Option<&'a str>), usize>,
-    /// The root first.
+    /// All branches of the tree. Index 0 is the root.
     branches: Vec<Branch>,
-    /// By depth, branches whose parent has them at an old score or not at all.
+    /// For each depth, the branches whose entry in their parent's `order` is stale or missing.
     dirty: Vec<Vec<usize>>,
 }
 
-/// The tasks that share one value of one attribute.
+/// The task count for one value of one attribute, such as one zone.
 #[derive(Default)]
 struct Group {
     tasks: u64,
-    /// The branches that stand for it, one below each combination of values above it.
+    /// The branches that represent this attribute value: one under each combination of values at the higher levels.
     branches: Vec<usize>,
 }
 
@@ -69,21 +71,21 @@ struct Group {
 struct Branch {
     parent: usize,
     depth: usize,
-    /// What it stands for; meaningless at the root.
+    /// The index of the `Group` that this branch represents. Unused at the root.
     group: usize,
-    /// By group.
+    /// The indexes of the child branches, keyed by group index.
     children: BTreeMap<usize, usize>,
-    /// The children that have members, by the score of their best.
+    /// The non-empty child branches, ordered by the score of their best member.
     order: BTreeSet<(Score, usize)>,
-    /// The members, at a leaf.
+    /// The members of a leaf. Empty in inner branches.
     members: BinaryHeap<Reverse<(Score, usize)>>,
-    /// The score at which its parent has it.
+    /// The score under which this branch is stored in its parent's `order`.
     ranked_at: Option<Score>,
     is_dirty: bool,
 }
 
 impl Prefer {
-    /// The rank of having this many.
+    /// Converts a count to a rank, so that the preferred count has the lowest rank.
     pub(super) fn rank(self, count: u64) -> u64 {
         match self {
             Self::Fewest => count,
@@ -95,7 +97,7 @@ impl Prefer {
 // === impl Ranking ===
 
 impl<'a> Ranking<'a> {
-    /// A ranking by these strategies, at most [`STRATEGIES`] of them.
+    /// Creates an empty ranking for the given strategies, of which there may be at most [`STRATEGIES`].
     pub(super) fn new(strategy: &'a [Strategy], prefer: Prefer) -> Self {
         let levels = strategy.iter().enumerate().filter_map(|(place, strategy)| match strategy {
             Strategy::Spread(SpreadField::Attribute(name)) => Some((place, name.as_str())),
@@ -112,7 +114,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// The cell of members with these values of attributes.
+    /// Returns the leaf for members whose attributes have the values that `value` returns, creating the leaf if
+    /// necessary.
     pub(super) fn cell(&mut self, value: impl Fn(&str) -> Option<&'a str>) -> CellId {
         let mut at = 0;
         for level in 0..self.levels.len() {
@@ -143,12 +146,12 @@ impl<'a> Ranking<'a> {
         child
     }
 
-    /// Counts so many tasks more for everything that the cell shares.
+    /// Adds `tasks` to the task count of every group (such as the zone) that the cell belongs to.
     pub(super) fn count_more(&mut self, cell: CellId, tasks: u32) {
         self.recount(cell, |counted| counted + u64::from(tasks));
     }
 
-    /// Counts one task less.
+    /// Subtracts one from the task count of every group that the cell belongs to.
     pub(super) fn count_less(&mut self, cell: CellId) {
         self.recount(cell, |counted| counted.saturating_sub(1));
     }
@@ -165,13 +168,13 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Takes a member in. The ranks of what is shared are zero in `own`.
+    /// Inserts a member. In its score `own`, the ranks of the strategies that spread over an attribute must be zero.
     pub(super) fn push(&mut self, cell: CellId, own: Score, member: usize) {
         self.branches[cell.0].members.push(Reverse((own, member)));
         self.touch(cell.0);
     }
 
-    /// The score of the member that [`Ranking::pop`] would give, with everything that is shared filled in.
+    /// Returns the full score, including the shared ranks, of the member that [`Ranking::pop`] would return.
     pub(super) fn best(&mut self) -> Option<Score> {
         self.settle();
         let root = &self.branches[0];
@@ -182,7 +185,7 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Takes the best member out.
+    /// Removes and returns the member with the lowest score.
     pub(super) fn pop(&mut self) -> Option<usize> {
         self.settle();
         let mut at = 0;
@@ -202,7 +205,7 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Ranks anew what changed, from the leaves to the root.
+    /// Re-ranks the dirty branches, from the leaves to the root.
     fn settle(&mut self) {
         for depth in (0..self.dirty.len()).rev() {
             while let Some(at) = self.dirty[depth].pop() {
@@ -214,7 +217,7 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Puts a branch where it belongs among its siblings.
+    /// Updates a branch's position among its siblings, and marks the parent dirty if the parent's best entry changed.
     fn rank(&mut self, at: usize) {
         let score = self.score(at);
         let before = std::mem::replace(&mut self.branches[at].ranked_at, score);
@@ -235,7 +238,7 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// The score of a branch's best member, with everything that is shared at its level and below filled in.
+    /// Returns the score of a branch's best member, with the shared ranks of this level and all lower levels filled in.
     fn score(&self, at: usize) -> Option<Score> {
         let branch = &self.branches[at];
         let mut score = if branch.depth < self.levels.len() {

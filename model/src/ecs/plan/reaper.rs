@@ -1,7 +1,7 @@
-//! Forgets what has been over for long enough: STOPPED tasks, INACTIVE services, instances and clusters, and deleted
-//! revisions of task definitions that nothing uses any more, and secrets that nobody restored in time.
+//! Removes finished resources from the state after their retention period: STOPPED tasks; INACTIVE services, instances
+//! and clusters; deleted task definition revisions that are not in use; and secrets whose recovery window has ended.
 //!
-//! Instances and clusters wait until what was in them is forgotten.
+//! An instance or cluster is removed only after the resources in it have been removed.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use crate::ecs::task_definition::TaskDefinitionStatus;
 use crate::plan::{Plan, Policy};
 use crate::state::{Ended, State};
 
-/// Things that one plan forgets; the next plan goes on. Keeps an hour-old burst of endings from filling the log at once.
+/// The maximum number of resources that one plan removes; the next plan continues. This keeps a burst of expiries from
+/// flooding the Raft log.
 pub const FORGOTTEN_PER_PLAN: usize = 10 * TASKS_PER_COMMAND;
 
-/// Plans what to forget.
+/// Plans the removal of finished resources whose retention has expired.
 pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
     let mut batches = Batches::default();
@@ -54,7 +55,8 @@ pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
     plan
 }
 
-/// When the newest task ended of those that there are too many of.
+/// Returns the end time of the newest stopped task that must be removed to leave only `most`, or `None` if there is no
+/// surplus.
 fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
     let mut ended: Vec<Timestamp> =
         view.ended().filter(|(what, _)| matches!(what, Ended::Task(_))).map(|(_, at)| at).collect();
@@ -63,12 +65,13 @@ fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
     Some(*newest)
 }
 
-/// How long to gather what expires before looking again: with a steady stream of short tasks something always expires.
+/// Returns the minimum interval between reaper runs. It batches removals, because with a steady stream of short tasks
+/// something is always expiring.
 fn patience(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
-/// Whether something that is not forgotten yet is in it.
+/// Returns whether an ended instance or cluster still contains tasks, services or instances that have not been removed.
 fn is_needed(view: &State, what: &Ended) -> bool {
     match what {
         Ended::Task(_) | Ended::Service(_) => false,
@@ -94,7 +97,7 @@ fn unused_definitions(view: &State) -> Vec<&TaskDefinitionKey> {
     deleted
 }
 
-/// What is to be forgotten, in commands of bounded size.
+/// The resources to remove, split into commands of bounded size.
 #[derive(Default)]
 struct Batches {
     full: Vec<Forget>,
@@ -105,7 +108,7 @@ struct Batches {
 // === impl Batches ===
 
 impl Batches {
-    /// Takes one more in; says whether there was room.
+    /// Adds a resource to remove. Returns false if the plan's limit has been reached.
     fn add(&mut self, what: &Ended) -> bool {
         let Some(batch) = self.next() else { return false };
         match what {
@@ -129,7 +132,7 @@ impl Batches {
         true
     }
 
-    /// The command that has room for one more thing.
+    /// Returns the `Forget` command to add the next resource to, or `None` if the plan's limit has been reached.
     fn next(&mut self) -> Option<&mut Forget> {
         if self.total == FORGOTTEN_PER_PLAN {
             return None;

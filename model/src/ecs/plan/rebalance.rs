@@ -1,17 +1,19 @@
-//! Moves running tasks of services to where they would be placed now: after an instance joined or came back, or when
+//! Moves running service tasks to where they would be placed now, after an instance has joined or returned, or when
 //! zones have become skewed.
 //!
-//! A move starts a task that names the one it takes the place of; the service planner stops that one once its successor
-//! is healthy, and keeps it if the successor fails. So a move is a start before a stop, within the service's ceiling.
+//! A move starts a replacement task that refers to the task it replaces. The service planner stops the old task once
+//! the replacement is healthy, and keeps it if the replacement fails. A move thus starts before it stops, within the
+//! service's `maximumPercent`.
 //!
-//! * A move has to pay: it must make the counts of tasks more even, at the first of the service's spread strategies on
-//!   which they differ at all, by the count before by at least two. Every move so lowers the sum of the squares of the
-//!   counts: there is an end to it, and a balanced service is left alone.
-//! * Only a service that is steady is looked at, and only when it and its instances have been so for a while.
-//! * At most a tenth of a service moves at a time (always one), and at most so many tasks of a cluster.
-//! * A task stays with its capacity provider, and the tasks of each provider are spread on their own.
-//! * Trying to place a task takes a look at every instance, so a round tries only a few uneven services. They take turns.
-//! * What would be planned now is [`propose`], which changes nothing.
+//! * A move must make the task counts more even. The service's spread strategies are checked in order, and the source
+//!   must have at least two more tasks than the destination; a difference of one defers to the next strategy. Every
+//!   move thus lowers the sum of the squared counts, so rebalancing terminates and a balanced service is left alone.
+//! * Only services in a steady state are considered, and only after their tasks and instances have been stable for a
+//!   while.
+//! * At most a tenth of a service's tasks (but at least one) move at a time, and there is also a limit per cluster.
+//! * A task stays with its capacity provider, and the tasks of each provider are spread separately.
+//! * A placement attempt scans every instance, so each pass tries only a few uneven services, in rotation.
+//! * [`propose`] returns the moves that would be planned now, without changing anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,44 +41,43 @@ use spread::{Hosts, Spread};
 
 mod spread;
 
-/// Which services are looked at.
+/// Selects the services to consider for rebalancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
-    /// Those that are to be rebalanced, once they are quiet.
+    /// The services that have rebalancing enabled, once they have been stable for a while.
     Automatic,
-    /// This one or all, at once: somebody asked.
+    /// An explicit request to rebalance one service (or all, if `None`) without waiting for a stable period.
     Asked(Option<&'a ServiceKey>),
 }
 
-/// A task that moves.
+/// A planned move of a task to another instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Its service.
     pub service: ServiceKey,
-    /// The task.
+    /// The task to be replaced.
     pub task: TaskId,
-    /// Where it is.
+    /// The instance that runs the task now.
     pub from: InstanceId,
-    /// Where its successor goes.
+    /// The instance for the replacement task.
     pub to: InstanceId,
-    /// What it improves, for people.
+    /// A human-readable description of the imbalance that the move reduces.
     pub reason: String,
-    /// Why there, of all instances.
+    /// The record of why the placer chose the instance `to`.
     pub decision: Decision,
 }
 
-/// What would be moved, and what not.
+/// The moves that rebalancing would make, and the services that it would skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proposal {
-    /// In the order of their worth.
+    /// The proposed moves, in the order in which they were chosen.
     pub moves: Vec<Move>,
-    /// Services that are left as they are, and why.
+    /// The services that are not rebalanced, each with the reason.
     pub held_back: Vec<(ServiceKey, String)>,
-    /// When to look again even if nothing changes.
+    /// When to plan again even if the state does not change.
     pub next_look: Option<Timestamp>,
 }
 
-/// Plans for one cluster.
+/// Plans the automatic rebalancing of one cluster.
 pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let proposal = propose(view, cluster, Scope::Automatic, now, policy);
     let mut plan = Plan { commands: commands(view, &proposal.moves, now, ids), ..Plan::default() };
@@ -85,7 +86,7 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
     plan
 }
 
-/// What would be moved now.
+/// Returns the moves that rebalancing would make now, without changing anything.
 pub fn propose(
     view: &State,
     cluster: &ClusterName,
@@ -138,7 +139,7 @@ pub fn propose(
     proposal
 }
 
-/// The commands that begin moves.
+/// Returns the commands that start the replacement tasks for `moves`.
 pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> Vec<Command> {
     let mut by_service: BTreeMap<&ServiceKey, Vec<&Move>> = BTreeMap::new();
     for one in moves {
@@ -152,7 +153,7 @@ pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> 
         let task = |one: &&Move| {
             let mut task = template.task(ids, one.to, one.decision.clone());
             task.scheduling.replaces = Some(one.task);
-            // It goes on with the same provider.
+            // The replacement keeps the capacity provider of the task that it replaces.
             task.spec = view.task(one.task).map_or(task.spec, |replaced| replaced.spec.clone());
             task
         };
@@ -164,7 +165,7 @@ pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> 
     commands
 }
 
-/// Tasks of a cluster whose successors were started and that have not stopped.
+/// Counts the moves in progress in a cluster: those where neither the old task nor its replacement has stopped.
 fn on_the_move(view: &State, cluster: &ClusterName) -> u32 {
     let is_on = |successor: &&TaskId| {
         let successor = view.task(**successor).filter(|task| !task.is_stopped());
@@ -186,7 +187,7 @@ fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestam
     }
 }
 
-/// A service that is looked at.
+/// A service that is being considered for rebalancing.
 struct Examined<'a> {
     view: &'a State,
     service: &'a Service,
@@ -194,7 +195,7 @@ struct Examined<'a> {
     policy: &'a Policy,
 }
 
-/// The tasks of a service with one capacity provider, which are not spread evenly.
+/// A service's unevenly spread tasks within one capacity provider.
 struct Uneven<'a> {
     definition: &'a TaskDefinition,
     rules: PlacementRules,
@@ -202,7 +203,7 @@ struct Uneven<'a> {
     spread: Spread<'a>,
 }
 
-/// Why a service is left as it is, and when that may be over.
+/// The reason why a service is not rebalanced, and when that reason expires, if known.
 struct Held {
     why: String,
     until: Option<Timestamp>,
@@ -269,21 +270,22 @@ impl<'a> Examined<'a> {
         usize::try_from(self.service.desired_count).unwrap_or(usize::MAX)
     }
 
-    /// The tasks that run and should.
+    /// Returns the service's tasks that are running, meant to keep running, and on a reachable instance.
     fn tasks(&self) -> Vec<&'a Task> {
         let view = self.view;
         let tasks = view.tasks_of(&self.service.key).map(|task| &**task);
         tasks.filter(|task| task.is_running() && view.is_reachable(task)).collect()
     }
 
-    /// Until when the service or its instances are too young to be judged.
+    /// Returns the earliest time for automatic rebalancing: `rebalance_after` past the latest task start or instance
+    /// connection.
     fn unrest(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
         let started = tasks.iter().filter_map(|task| task.observed.started_at).max();
         let joined = hosts.last_joined(self.view, self.service);
         started.max(joined).map(|at| at.plus(self.policy.rebalance_after))
     }
 
-    /// Chooses up to `count` moves, each as if those before it were done.
+    /// Chooses up to `count` moves. Each choice assumes that the earlier moves have completed.
     fn choose(
         &self,
         (definition, rules): (&'a TaskDefinition, &PlacementRules),
@@ -319,8 +321,8 @@ impl<'a> Examined<'a> {
         moves
     }
 
-    /// The tasks in the order in which scale-in would take them, one of each instance: the others there are as good.
-    /// Those under scale-in protection stay where they are.
+    /// Returns the tasks to try moving, in scale-in order. Only one task per instance is returned, since moving any
+    /// other there has the same effect. Tasks with scale-in protection are excluded.
     fn candidates(
         &self,
         tasks: &[&'a Task],
@@ -336,7 +338,7 @@ impl<'a> Examined<'a> {
         order.filter(move |task| seen.insert(task.instance)).take(CANDIDATES)
     }
 
-    /// Where the next successor would go, when those of earlier moves are where they go.
+    /// Chooses the instance for the next replacement task, counting the replacements of the earlier `moves` as placed.
     fn place(
         &self,
         (definition, rules): (&TaskDefinition, &PlacementRules),
@@ -361,14 +363,16 @@ impl<'a> Examined<'a> {
     }
 }
 
-/// Uneven services that an automatic round tries to improve, and for how long it is their turn: the reconciler's period.
+/// The maximum number of uneven services that one automatic pass tries. The selection rotates every `TURN_MS`, the
+/// reconciler's period.
 const SERVICES_PER_TURN: usize = 32;
 const TURN_MS: i64 = 5_000;
 
-/// Instances from which a task is tried for one move; the others have fewer tasks of the service.
+/// The maximum number of source instances tried for one move. The remaining instances have fewer tasks of the service.
 const CANDIDATES: usize = 8;
 
-/// What about a service forbids that its tasks move. Source: ECS developer guide, "Availability Zone rebalancing".
+/// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,
+/// "Availability Zone rebalancing".
 pub fn hindrance(service: &Service) -> Option<&'static str> {
     if service.is_daemon() {
         return Some("it is a DAEMON service");
@@ -386,7 +390,8 @@ pub fn hindrance(service: &Service) -> Option<&'static str> {
             Expression::parse(text).is_ok_and(|expression| expression.mentions(AVAILABILITY_ZONE))
         }
     };
-    // Subnets are zones as well, and tasks are to be even among those that are named.
+    // Ignore the constraint derived from the service's subnets: it restricts zones too, but tasks should still be
+    // balanced across those zones.
     let of_subnets = subnet::constraint(service.spec.network_configuration.as_ref());
     let mut given = service.placement.constraints.iter().filter(|one| Some(*one) != of_subnets.as_ref());
     given.any(by_zone).then_some("a placement constraint restricts its zones")

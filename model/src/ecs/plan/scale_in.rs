@@ -1,8 +1,8 @@
-//! Which of a service's tasks to stop.
+//! Chooses which of a service's tasks to stop on scale-in.
 //!
-//! Whatever serves the least goes first (see [`Standing`]), then whoever its strategies like least: with spread the one
-//! that shares its zone, then its host, with the most others; with binpack the one whose end leaves the most room on
-//! its instance. Among equals the newest goes: the older one has proven itself for longer.
+//! The least useful tasks stop first (see [`Standing`]). The placement strategies decide next: spread picks the task in
+//! the zone, and then on the host, with the most tasks; binpack picks the task whose removal leaves the most free
+//! capacity on its instance. Ties go to the newest task, because the older one has a longer record of working.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,24 +16,24 @@ use crate::ecs::placement::{PackField, SpreadField, Strategy};
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// How much a task serves. The lower goes first.
+/// How useful a task is to its service. Tasks in earlier variants are stopped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
-    /// On an instance that was declared lost.
+    /// The task's instance was declared lost.
     Lost,
-    /// On an instance that is DRAINING: it has to go anyway.
+    /// The task's instance is DRAINING, so the task must stop anyway.
     Draining,
-    /// Not RUNNING yet.
+    /// The task is not RUNNING yet.
     Pending,
-    /// RUNNING, and its health check fails.
+    /// The task is RUNNING, but fails its health check.
     Unhealthy,
-    /// RUNNING, and not yet known to be healthy.
+    /// The task is RUNNING, but is not yet known to be healthy.
     Warming,
-    /// RUNNING and healthy.
+    /// The task is RUNNING and healthy.
     Healthy,
 }
 
-/// Tasks in the order in which to stop them, each chosen as if those before it were gone.
+/// An iterator over tasks in the order in which to stop them. Each choice assumes that the earlier tasks have stopped.
 pub struct Order<'a> {
     strategy: &'a [Strategy],
     seed: u64,
@@ -45,18 +45,20 @@ pub struct Order<'a> {
 struct Host<'a> {
     instance: Option<&'a ContainerInstance>,
     cell: CellId,
-    /// Tasks on it that are counted and not yet given out.
+    /// The number of counted tasks on this instance that the iterator has not yet returned.
     counted: u32,
-    /// CPU units and MiB of the tasks given out.
+    /// The CPU units and MiB of memory held by the tasks that the iterator has already returned.
     freed: (u64, u64),
-    /// Best last. The order among the tasks of one host does not change while the host's counts do.
+    /// The candidate tasks, with the next one to stop last. Their relative order does not depend on the host's changing
+    /// counts.
     tasks: Vec<(Score, &'a Task)>,
 }
 
 // === impl Order ===
 
 impl<'a> Order<'a> {
-    /// An order over `candidates`, all of which are among the tasks that are `counted` as sharing zones and hosts.
+    /// Creates the stop order for `candidates`. `counted` holds all tasks that count towards the spread over zones and
+    /// hosts, and must include the candidates.
     pub fn new(
         view: &'a State,
         strategy: &'a [Strategy],
@@ -95,7 +97,7 @@ impl<'a> Order<'a> {
         self.hosts.len() - 1
     }
 
-    /// Ranks a host by the task that would go next from it.
+    /// Inserts a host into the ranking, scored by the next task that would be stopped on it.
     fn offer(&mut self, at: usize) {
         let host = &self.hosts[at];
         let Some((on_host, task)) = host.tasks.last() else { return };
@@ -112,7 +114,7 @@ impl<'a> Order<'a> {
         self.ranking.push(host.cell, score, at);
     }
 
-    /// What decides among the tasks of one host.
+    /// Returns the score that orders a task among the other tasks on the same host.
     fn score_on_host(&self, task: &Task, standing: Standing) -> Score {
         let mut ranks = [0; STRATEGIES];
         for (rank, strategy) in ranks.iter_mut().zip(self.strategy) {
@@ -161,8 +163,8 @@ impl Standing {
 // === impl Host ===
 
 impl Host<'_> {
-    /// What is free here once this task has gone too, moved up so that it is not negative where an instance came to
-    /// offer less than its tasks hold.
+    /// Returns the instance's free CPU or memory once `task` has also stopped. A constant offset keeps the result
+    /// positive if the instance's capacity has shrunk below what its tasks hold.
     fn free_after(&self, task: &Task, field: PackField) -> u64 {
         const ZERO: u64 = 1 << 40;
         let Some(instance) = self.instance else { return 0 };

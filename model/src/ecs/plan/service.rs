@@ -1,15 +1,19 @@
-//! Keeps services at what is wanted of them: the right number of tasks of the right deployment, on instances that serve.
+//! The service planner: keeps each service at its desired count, with tasks of the right deployment on usable
+//! instances.
 //!
-//! One function of the view does scaling, rolling deployments, replacing what crashed, is unhealthy, lost or on a
-//! DRAINING instance, and deletion; they are all the same question, what is there against what should be. Its answers
-//! never take healthy tasks below the floor or start any above the ceiling (see `plan::deployment`).
+//! One function of the view handles scaling, rolling deployments, deletion, and the replacement of tasks that crashed,
+//! are unhealthy, or are on a lost or DRAINING instance. All of these compare the actual tasks with the desired tasks.
+//! A plan never takes the healthy tasks below `minimumHealthyPercent` (the floor), or starts tasks above
+//! `maximumPercent` (the ceiling). See `plan::deployment`.
 //!
-//! * Tasks on a lost instance count as absent and are left alone: nobody knows what became of them. When the instance is
-//!   back they count again, for healthy only after its agent had time to report; what is too many then is stopped.
-//! * Tasks of a deployment that is over are stopped wherever they are.
-//! * A task that ends by itself is replaced once it is STOPPED, because that is when its crash is counted.
-//! * While tasks wait for capacity that can be expected, nothing that they replace is stopped (see `place`).
-//! * When all is well the plan is empty.
+//! * Tasks on a lost instance count as absent and are not stopped, because their status is unknown. They count again
+//!   when the instance returns, but as healthy only after its agent has had time to report. Surplus tasks are then
+//!   stopped.
+//! * Tasks of a deployment that has ended are stopped, whatever the state of their instance.
+//! * A task that exits on its own is replaced once it is STOPPED, because that is when its crash is counted.
+//! * While new tasks wait for capacity that is expected to arrive, the tasks that they replace are not stopped (see
+//!   `place`).
+//! * The plan is empty when the service is in its desired state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,14 +55,15 @@ mod shift;
 pub(super) mod start;
 mod task_sets;
 
-/// How soon to look again when a task found no place. Instances that come to offer more wake the service anyway.
+/// The retry interval after a task could not be placed. An instance that gains capacity wakes the service's planner
+/// regardless.
 const PLACEMENT_RETRY: Duration = Duration::from_secs(10);
 
-/// Tasks that one plan starts; the next goes on. Large enough for the placer's start to weigh nothing, small enough for
-/// what is decided to be applied before much has changed.
+/// The maximum number of tasks that one plan starts; the next plan continues. It is large enough to amortise the
+/// placer's setup, and small enough for the plan to be applied before the state changes much.
 const STARTS_PER_PLAN: u32 = 10_000;
 
-/// Plans for one service.
+/// Plans the commands that bring one service to its desired state.
 pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let Some(service) = view.service(key) else { return Plan::default() };
     match (service.status, service.controller) {
@@ -81,7 +86,7 @@ pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids
     }
 }
 
-/// Leaves for the next round what is too much for one.
+/// Truncates a plan to `COMMANDS_PER_PLAN` commands, and schedules an immediate pass for the rest.
 fn bounded(mut plan: Plan, now: Timestamp) -> Plan {
     if plan.commands.len() > COMMANDS_PER_PLAN {
         plan.commands.truncate(COMMANDS_PER_PLAN);
@@ -90,7 +95,8 @@ fn bounded(mut plan: Plan, now: Timestamp) -> Plan {
     plan
 }
 
-/// Stops everything; retires the service when nothing is left but on lost instances.
+/// Stops all tasks of a DRAINING (deleted) service, and retires the service once its only remaining tasks are on lost
+/// instances.
 fn plan_draining(view: &State, service: &Service) -> Plan {
     let mut plan = Plan::default();
     let (mut running, mut is_left) = (Vec::new(), false);
@@ -110,13 +116,14 @@ fn plan_draining(view: &State, service: &Service) -> Plan {
     plan
 }
 
-/// One look at an ACTIVE service.
+/// The state of one planning pass over an ACTIVE service.
 struct Round<'a, 'b> {
     view: &'a State,
     service: &'a Service,
-    /// The deployment whose tasks are kept running.
+    /// The deployment whose tasks the planner keeps at the desired count.
     primary: &'a Deployment,
-    /// The deployment to reach: the same, unless its tasks may not start yet.
+    /// The deployment being rolled out. Equal to `primary`, unless a lifecycle hook still blocks its tasks from
+    /// starting.
     target: &'a Deployment,
     now: Timestamp,
     policy: &'b Policy,
@@ -128,7 +135,8 @@ struct Round<'a, 'b> {
 
 impl<'a> Round<'a, '_> {
     fn plan_active(&mut self) {
-        // What keeps its traffic for now is looked after by itself.
+        // While the old revision is retained during a traffic shift, `keep_before` plans its tasks separately, so count
+        // only the new revision here.
         let only = self.keeps_old().then_some(self.primary.id);
         let census = Census::take(self.view, self.service, self.primary, self.now, self.policy, only);
         let counts = census.counts(self.service);
@@ -146,13 +154,15 @@ impl<'a> Round<'a, '_> {
         self.plan.next_wake = earliest(self.plan.next_wake, changes_at);
     }
 
-    /// The same for a DAEMON service: its service deployment goes as any other does, its tasks are of another planner.
+    /// Plans an ACTIVE DAEMON service. Its service deployment advances like any other, but the `daemon` module plans
+    /// its tasks.
     fn plan_daemon(&mut self) {
         let census = Census::take(self.view, self.service, self.primary, self.now, self.policy, None);
         let counts = census.counts(self.service);
         self.stop_stray_hooks();
         let is_first = self.primary.id == self.target.id;
-        // Hosts may wait for a managed daemon, so it starts tasks even after a failed deployment.
+        // Placement on a host may be waiting for a managed daemon, so managed daemons start tasks even after a failed
+        // deployment.
         let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
         if self.plan_rollout(&census, &counts) || is_halted || (self.is_held() && is_first) {
             return;
@@ -168,12 +178,13 @@ impl<'a> Round<'a, '_> {
         self.plan.next_wake = earliest(self.plan.next_wake, plan.next_wake);
     }
 
-    /// Starts and stops what the arithmetic says; what there is to say of it, and whether anything waits.
+    /// Starts and stops tasks according to the deployment's counts. Returns the service events and rollout steps to
+    /// record, and whether work is still pending.
     fn fill(&mut self, census: &Census<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
         let counts = census.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
         if self.dismiss_waiting(census) {
-            // The next round counts without them.
+            // Stop here, so that the next pass counts tasks without the dismissed ones.
             return (texts, steps, true);
         }
         if self.primary.trouble.halted {
@@ -190,11 +201,12 @@ impl<'a> Round<'a, '_> {
         }
         let mut starts = counts.starts();
         if self.service.settings.at_most_one {
-            // Auto scaling may ask for more.
+            // Auto scaling may have raised the desired count above one.
             starts.now = starts.now.min(u32::from(census.present.is_empty()));
         }
         if self.is_held() && self.primary.id == self.target.id {
-            // There is nothing before it that could be kept running meanwhile.
+            // The deployment may not start tasks yet, and there is no earlier deployment whose tasks could be started
+            // instead.
             starts = Starts { now: 0, blocked: 0 };
         }
         let shortfall = self.start(census, starts, &mut texts, &mut steps);
@@ -220,7 +232,8 @@ impl<'a> Round<'a, '_> {
     ) -> Shortfall {
         let mut count = starts.now;
         let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
-        // Only the successors of failed tasks wait. What a lost host or a larger desired count asks for does not.
+        // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
+        // higher desired count.
         let next_attempt_at = not_before.filter(|_| census.crashed > 0);
         if let Some(at) = next_attempt_at {
             let waiting = count.min(census.crashed);
@@ -295,7 +308,7 @@ impl<'a> Round<'a, '_> {
         push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
     }
 
-    /// Adds the first `count` of those that fit, in the order of stopping.
+    /// Appends to `chosen` up to `count` tasks for which `fits` returns true, in scale-in order.
     fn choose(
         &mut self,
         census: &Census<'a>,
@@ -332,7 +345,7 @@ impl<'a> Round<'a, '_> {
             chosen.extend(order(None).take(count).map(|task| task.id));
             return;
         }
-        // Scale-in keeps the proportions of the strategy.
+        // Scale-in preserves the proportions of the capacity provider strategy.
         let names = launching.strategy.iter().map(|item| item.capacity_provider());
         let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
         let gone: BTreeSet<TaskId> = chosen.iter().copied().collect();
@@ -344,14 +357,14 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Whether scale-in and deployments have to leave it alone. Nothing protects one that fails its health check, or
-    /// whose instance is DRAINING.
+    /// Returns whether scale-in protection keeps scale-in and deployments from stopping the task. It does not cover a
+    /// task that fails its health check or is on a DRAINING instance.
     fn is_protected(&self, present: &Present<'_>) -> bool {
         let may_be = matches!(present.part, Part::Current | Part::Old);
         may_be && self.view.protected_until(present.task.id, self.now).is_some()
     }
 
-    /// Records what is done, and what people should know.
+    /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.
     fn advance(
         &mut self,
         census: &Census<'_>,
@@ -400,7 +413,8 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Whether a deployment that is not done has come to look hopeless, or no longer does.
+    /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
+    /// succeed, or back to IN_PROGRESS if it has recovered.
     fn outlook(
         &self,
         census: &Census<'_>,
@@ -426,7 +440,8 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Until when a deployment that crashed again and again is not believed to be well.
+    /// For a deployment in a crash loop, returns when its tasks will have run long enough to count as stable. Otherwise
+    /// returns `None`.
     fn unproven_until(&self, census: &Census<'_>) -> Option<Timestamp> {
         let in_loop = self.primary.crashes >= 2
             && self.primary.last_crash_at.is_some_and(|at| self.now.since(at) < CRASH_MEMORY);

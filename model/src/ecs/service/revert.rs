@@ -1,4 +1,4 @@
-//! Which settings of a service a rollback restores.
+//! Defines which settings of a service a rollback restores.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -7,7 +7,7 @@ use crate::core::id::DeploymentId;
 use crate::core::wire::Wire;
 use crate::ecs::capacity_provider::{is_custom, is_fargate};
 
-/// The settings of a service with those that belong to a revision as that one had them.
+/// Returns the service's `current` settings, with the revision-specific ones restored from `revision`.
 pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>) -> Wire<pb::Service> {
     let then = revision.to_owned_message();
     let mut spec = pb::Service {
@@ -23,7 +23,8 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
     if changes_providers(current, revision) {
         spec.launch_type = then.launch_type;
         spec.capacity_provider_strategy = then.capacity_provider_strategy;
-        // Fargate allows no placement settings, so they were set or cleared together with the strategy.
+        // Fargate allows no placement settings, so they were set or cleared together with the capacity provider
+        // strategy.
         if is_fargate(current) != is_fargate(revision) {
             spec.placement_constraints = then.placement_constraints;
             spec.placement_strategy = then.placement_strategy;
@@ -32,8 +33,8 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
     Wire::new(spec)
 }
 
-/// Whether two revisions differ in their strategies, and one of them uses providers that users created. No such revision
-/// exists below feature level 15, so `apply` may depend on it.
+/// Returns whether two revisions have different capacity provider strategies, and at least one uses a user-created
+/// provider. No such revision exists below feature level 15, so `apply` may depend on the result.
 pub(crate) fn changes_providers(one: &pb::Service, other: &pb::Service) -> bool {
     let (one, other) = (&one.capacity_provider_strategy, &other.capacity_provider_strategy);
     (is_custom(one) || is_custom(other)) && one != other
@@ -42,7 +43,8 @@ pub(crate) fn changes_providers(one: &pb::Service, other: &pb::Service) -> bool 
 // === impl Service ===
 
 impl Service {
-    /// The settings with the launch type and the strategy of a deployment. One that is being replaced stays on its providers.
+    /// Returns the settings that hold a deployment's launch type and capacity provider strategy. A deployment that is
+    /// being replaced keeps its own capacity providers.
     pub fn launch_spec(&self, deployment: DeploymentId) -> &Wire<pb::Service> {
         let revision = self.records.revisions.get(&deployment).map(|revision| &revision.spec);
         revision.filter(|then| changes_providers(&self.spec, then)).unwrap_or(&self.spec)

@@ -1,7 +1,8 @@
-//! Service revisions and service deployments: what a service was to run at a time, and the way from one to the next.
+//! Service revisions (snapshots of what a service should run) and service deployments (transitions from one revision to
+//! the next).
 //!
-//! A deployment and the service revision that it rolls out have the same number: tasks carry it as `startedBy`. A
-//! service deployment goes from one revision to another; when it fails it may go back, and is still the same one.
+//! A `Deployment` and the service revision that it rolls out have the same id, which tasks carry as `startedBy`. A
+//! service deployment that fails may roll back, and the rollback is part of the same service deployment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,252 +19,245 @@ use crate::core::limits::SERVICE_DEPLOYMENTS;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// The past of a service, and its present.
+/// A service's history of revisions and service deployments, including the current ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Records {
-    /// Every revision that a service deployment below refers to.
+    /// The revisions that an entry of `deployments` or a live deployment of the service refers to.
     #[serde(default)]
     pub revisions: OrdMap<DeploymentId, Arc<ServiceRevision>>,
-    /// Oldest first, the newest [`SERVICE_DEPLOYMENTS`]. Only the last may be under way.
+    /// The most recent [`SERVICE_DEPLOYMENTS`] service deployments, oldest first. Only the last one can be in progress.
     #[serde(default)]
     pub deployments: Vector<Arc<ServiceDeployment>>,
 }
 
-/// What a service was to run at a time. Only the digests are filled in later, as they become known.
+/// A snapshot of what a service should run. Only its image digests and target groups are filled in later, as they
+/// become known.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceRevision {
-    /// Its number.
+    /// The revision's id, which is also that of the deployment that rolls it out.
     pub id: DeploymentId,
-    /// What its tasks run.
     pub task_definition: TaskDefinitionKey,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// Network, load balancers and the rest that belongs to a revision.
+    /// The service's settings at this revision, such as its network configuration and load balancers.
     pub spec: Wire<pb::Service>,
-    /// What each container's image was when the first task of this revision was started: `sha256:…`. Every later task
-    /// gets the same, whatever the tag means by then.
+    /// The image digest (`sha256:…`) of each container, pinned when the revision's first task started. Later tasks use
+    /// the same digests even if a tag has moved.
     #[serde(default)]
     pub images: BTreeMap<String, String>,
-    /// The target group that it has of each of its load balancers; empty where there is no choice. None before its first task starts.
+    /// The ARN of the target group assigned to this revision for each load balancer, or an empty string if the load
+    /// balancer has only one. The list is empty until the groups are assigned, before the first task starts.
     #[serde(default)]
     pub groups: Vec<String>,
 }
 
-/// The way from one revision to another.
+/// An ECS service deployment: the transition from one service revision to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceDeployment {
-    /// Its id.
     pub id: ServiceDeploymentId,
-    /// How far it is.
     pub status: ServiceDeploymentStatus,
-    /// Why it is what it is; empty when there is nothing to say.
+    /// The explanation of `status`. Empty if there is none.
     pub status_reason: String,
-    /// The revisions that had tasks when it began.
+    /// The revisions that had tasks when the service deployment began.
     pub sources: Vec<DeploymentId>,
-    /// The revision to reach.
+    /// The revision being deployed.
     pub target: DeploymentId,
-    /// At which stage it is.
+    /// The current lifecycle stage.
     pub stage: Stage,
-    /// Its hooks so far, in the order in which they began.
+    /// The lifecycle hook runs so far, in start order.
     pub hooks: Vec<HookRun>,
-    /// Whether it goes back.
+    /// The rollback, if one has started.
     pub rollback: Option<Rollback>,
-    /// Whether somebody asked it to stop, and how.
+    /// The kind of stop that a user requested, if any.
     #[serde(default)]
     pub stop_requested: Option<StopKind>,
-    /// Tasks of the target revision that failed, as the circuit breaker counts them.
+    /// The number of failed tasks of the target revision, as counted by the circuit breaker.
     pub failures: u32,
-    /// When the last of them did.
+    /// When a task of the target revision last failed.
     pub failed_at: Option<Timestamp>,
-    /// The first of them, which mostly says it all.
+    /// The first task failure, which usually shows the cause.
     pub first_failure: Option<TaskFailure>,
-    /// At how many failures it is given up; none without a circuit breaker.
+    /// The number of failures at which the circuit breaker trips. `None` without a circuit breaker.
     pub threshold: Option<u32>,
-    /// What it was configured with.
+    /// The service's deployment configuration at the time this service deployment began.
     pub configuration: Wire<pb::DeploymentConfiguration>,
-    /// How long its parts took.
+    /// The start and end times of the deployment's phases.
     pub phases: Phases,
-    /// When it was asked for.
     pub created_at: Timestamp,
-    /// When it last changed.
     pub updated_at: Timestamp,
-    /// When it came to its end.
+    /// When the service deployment ended. `None` while it is in progress.
     pub finished_at: Option<Timestamp>,
-    /// How far its traffic is.
+    /// The progress of the traffic shift.
     #[serde(default)]
     pub shift: Shift,
 }
 
-/// How far the traffic of a service deployment is.
+/// The progress of a service deployment's traffic shift.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shift {
-    /// How it moves; none: tasks take the places of others one by one. What is configured later is for later ones.
+    /// The traffic shifting strategy, or `None` for a rolling deployment. Fixed at the start: later configuration
+    /// changes apply only to later deployments.
     pub strategy: Option<Shifting>,
-    /// The revision that had all of it.
+    /// The revision that had all traffic when the deployment began.
     pub before: Option<DeploymentId>,
-    /// How much the new one has, in thousandths.
+    /// The new revision's share of production traffic, in thousandths.
     pub share: u32,
-    /// Since when it is at its stage.
+    /// When the deployment entered its current stage.
     pub since: Option<Timestamp>,
 }
 
-/// How far a service deployment is. Source: ECS API, `ServiceDeployment.status`.
+/// The status of a service deployment. Source: ECS API, `ServiceDeployment.status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceDeploymentStatus {
-    /// It has not begun.
+    /// The deployment has not started.
     Pending,
-    /// Towards its target.
+    /// The deployment is rolling out its target revision.
     InProgress,
-    /// It was asked to stop.
+    /// A user has requested that the deployment stop.
     StopRequested,
-    /// It was stopped, failed for good, or another took its place.
+    /// The deployment was stopped, failed without a rollback, or was superseded by another.
     Stopped,
-    /// Its target is reached.
+    /// The target revision is deployed.
     Successful,
-    /// It was asked to go back.
+    /// A user has requested a rollback.
     RollbackRequested,
-    /// On its way back.
+    /// The service is returning to an earlier revision.
     RollbackInProgress,
-    /// It is back.
+    /// The service has returned to an earlier revision.
     RollbackSuccessful,
-    /// It could not go back.
+    /// The service could not return to an earlier revision.
     RollbackFailed,
 }
 
-/// The stages of a service deployment, in their order. A rolling one knows those that have nothing to do with traffic.
+/// The lifecycle stages of a service deployment, in order. A rolling deployment uses only the stages that do not
+/// involve traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// More than one revision had tasks when it began.
+    /// Applies only if more than one revision had tasks when the deployment began.
     ReconcileService,
-    /// No task of the target was started.
+    /// No task of the target revision has been started yet.
     PreScaleUp,
-    /// Tasks of the target start.
+    /// The target revision's tasks are starting.
     ScaleUp,
-    /// All of them are up.
+    /// The target revision's tasks are running and healthy.
     PostScaleUp,
-    /// Test traffic moves.
+    /// Test traffic is shifting to the target revision.
     TestTrafficShift,
-    /// Test traffic has moved.
+    /// Test traffic has shifted to the target revision.
     PostTestTrafficShift,
-    /// Before production traffic moves, or moves one step further.
+    /// Precedes each step of the production traffic shift.
     PreProductionTrafficShift,
-    /// Production traffic moves.
+    /// Production traffic is shifting to the target revision.
     ProductionTrafficShift,
-    /// Production traffic has moved.
+    /// All production traffic has shifted to the target revision.
     PostProductionTrafficShift,
-    /// Both revisions run for a while.
+    /// Both revisions keep running for the bake time.
     BakeTime,
-    /// The tasks that were replaced go.
+    /// The replaced tasks are being stopped.
     CleanUp,
 }
 
-/// A hook at one stage of one service deployment.
+/// One execution of a lifecycle hook, at one stage of one service deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookRun {
-    /// Its id.
     pub id: HookId,
-    /// Its place in the settings of the service.
+    /// The hook's index in `DeploymentSettings::hooks`.
     pub hook: u32,
-    /// The stage that it holds up.
+    /// The deployment stage that waits for this hook.
     pub stage: Stage,
-    /// How much traffic had moved by then: there is one for each step.
+    /// The share of traffic already shifted when this run began, in thousandths. A hook runs once for each traffic
+    /// step.
     #[serde(default)]
     pub share: u32,
-    /// How far it is.
     pub status: HookStatus,
-    /// Why it is what it is; empty when there is nothing to say.
+    /// The explanation of `status`. Empty if there is none.
     pub reason: String,
-    /// The task that it runs, if it runs one.
+    /// The id of the hook's task, if the hook runs a task.
     pub task: Option<TaskId>,
-    /// When it began.
     pub began_at: Timestamp,
-    /// When it is over, whatever it says.
+    /// When the run times out if it has not finished.
     pub expires_at: Timestamp,
-    /// What happens then.
+    /// The action to take if the run times out.
     pub on_timeout: HookAction,
-    /// What is echoed of its target.
+    /// The hook's `hookTargetArn`, as shown in API responses.
     pub target_arn: String,
 }
 
-/// How far a hook is. Source: ECS API, `DeploymentLifecycleHookStatus`.
+/// The status of a lifecycle hook run. Source: ECS API, `DeploymentLifecycleHookStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HookStatus {
-    /// It waits for ContinueServiceDeployment.
+    /// The hook is waiting for a ContinueServiceDeployment call.
     AwaitingAction,
-    /// It is at it.
+    /// The hook's webhook or task has not produced a result yet.
     InProgress,
-    /// The deployment may go on.
+    /// The hook succeeded, so the deployment may continue.
     Succeeded,
-    /// It may not.
+    /// The hook failed, so the deployment may not continue.
     Failed,
-    /// It took too long.
+    /// The hook did not finish before its timeout.
     TimedOut,
 }
 
-/// The way back.
+/// The rollback of a service deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollback {
-    /// Why.
+    /// The reason for the rollback.
     pub reason: String,
-    /// Since when.
     pub started_at: Timestamp,
-    /// To which revision.
+    /// The revision that the service is rolling back to.
     pub revision: DeploymentId,
-    /// Tasks of that revision that have failed since.
+    /// The number of tasks of `revision` that have failed since the rollback began.
     #[serde(default)]
     pub failures: u32,
 }
 
-/// How a service deployment was asked to stop.
+/// The kind of stop requested for a service deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StopKind {
-    /// Everything stays as it is.
+    /// Ends the deployment and leaves all tasks as they are.
     Abort,
-    /// The service goes back to the last revision that worked.
+    /// Rolls the service back to the last successful revision.
     RollBack,
 }
 
-/// A task that failed.
+/// The record of a failed task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskFailure {
-    /// The task.
     pub task: TaskId,
-    /// ECS's text.
+    /// The failure reason, in ECS's wording.
     pub reason: String,
-    /// What its container wrote last.
+    /// The last lines that the task's container logged.
     pub last_log_lines: Vec<String>,
-    /// When.
+    /// When the task failed.
     pub at: Timestamp,
 }
 
-/// How long the parts of a service deployment took.
+/// The start and end times of the phases of a service deployment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Images of the target's tasks were pulled.
+    /// The period in which the target revision's tasks pulled their images.
     pub pull: Option<Span>,
-    /// Its tasks started.
+    /// The period in which the target revision's tasks started.
     pub start: Option<Span>,
-    /// From the first that ran until all were healthy.
+    /// The period from the last task's start until the deployment succeeded.
     pub settle: Option<Span>,
-    /// The tasks that were replaced stopped.
+    /// The period in which the replaced tasks stopped.
     pub drain: Option<Span>,
 }
 
-/// From the first that began to the last that was through.
+/// The time span of a deployment phase, from when its first task began the phase until its last task finished it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// The first began.
+    /// When the first task began the phase.
     pub from: Timestamp,
-    /// The last was through.
+    /// When the last task finished the phase.
     pub to: Timestamp,
 }
 
-/// What makes a service deployment.
+/// The parameters for creating a service deployment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NewRecord {
-    /// Its id.
     pub id: ServiceDeploymentId,
-    /// The digests that its revision begins with: those of the revision that it repeats.
+    /// The initial image digests of the new revision, copied from the earlier revision that it redeploys, if any.
     #[serde(default)]
     pub images: BTreeMap<String, String>,
 }
@@ -271,31 +265,31 @@ pub struct NewRecord {
 // === impl Records ===
 
 impl Records {
-    /// The service deployment that is under way.
+    /// Returns the service deployment in progress, if any.
     pub fn current(&self) -> Option<&ServiceDeployment> {
         self.deployments.back().map(|last| &**last).filter(|last| !last.status.is_over())
     }
 
-    /// The same, to change it.
+    /// Returns a mutable reference to the service deployment in progress, if any.
     pub(crate) fn current_mut(&mut self) -> Option<&mut ServiceDeployment> {
         let last = self.deployments.back_mut()?;
         if last.status.is_over() { None } else { Some(Arc::make_mut(last)) }
     }
 
-    /// A service deployment by id.
+    /// Returns the service deployment with this id.
     pub fn get(&self, id: ServiceDeploymentId) -> Option<&ServiceDeployment> {
         self.deployments.iter().rev().map(|deployment| &**deployment).find(|deployment| deployment.id == id)
     }
 
-    /// The last revision that worked and is not this one.
+    /// Returns the most recent successfully deployed revision other than `other_than`.
     pub fn last_good(&self, other_than: DeploymentId) -> Option<&ServiceRevision> {
         let reached = self.deployments.iter().rev().filter_map(|deployment| deployment.reached());
         let known = reached.filter(|id| *id != other_than).find_map(|id| self.revisions.get(&id));
         known.map(|revision| &**revision)
     }
 
-    /// The revision to go back to from this one when nobody names one: the last that worked, or, when none was given the
-    /// time to, the one before.
+    /// Returns the default rollback target for the revision `of`: the last successful revision, or the previous
+    /// revision if none has succeeded.
     pub fn predecessor(&self, of: DeploymentId) -> Option<&ServiceRevision> {
         let before = || {
             let mut targets = self.deployments.iter().rev().map(|deployment| deployment.target);
@@ -305,7 +299,7 @@ impl Records {
         self.last_good(of).or_else(before)
     }
 
-    /// Drops what is too much.
+    /// Drops the oldest service deployments beyond the limit, and the revisions that nothing refers to any more.
     pub(crate) fn trim(&mut self, in_force: &[Deployment]) {
         while self.deployments.len() > SERVICE_DEPLOYMENTS {
             self.deployments.pop_front();
@@ -325,7 +319,8 @@ impl Records {
 // === impl Service ===
 
 impl Service {
-    /// Records that the service deployment `new` to the primary deployment begins. One that is under way ends with it.
+    /// Records the start of the service deployment `new`, which targets the primary deployment. Stops any service
+    /// deployment in progress.
     pub fn begin_record(&mut self, new: &NewRecord, now: Timestamp) {
         let Some(target) = self.primary().cloned() else { return };
         if let Some(last) = self.records.current_mut() {
@@ -341,7 +336,7 @@ impl Service {
             groups: Vec::new(),
         };
         self.records.revisions.entry(target.id).or_insert_with(|| Arc::new(revision));
-        // A service from before there were revisions has deployments without one.
+        // A service stored before revisions existed may have deployments without a revision.
         let is_known = |deployment: &&Deployment| self.records.revisions.contains_key(&deployment.id);
         let others = self.deployments.iter().filter(|deployment| deployment.id != target.id).filter(is_known);
         let breaker = self.settings.breaker.as_ref();
@@ -374,7 +369,8 @@ impl Service {
 // === impl ServiceRevision ===
 
 impl ServiceRevision {
-    /// Its load balancers, each with the ARN of the target group that its tasks are in.
+    /// Iterates over the revision's load balancers, each with the ARN of the target group that holds the revision's
+    /// tasks.
     pub fn balancers(&self) -> impl Iterator<Item = (&pb::LoadBalancer, &str)> {
         self.spec.load_balancers.iter().enumerate().map(|(at, balancer)| {
             let own = self.groups.get(at).map(String::as_str).filter(|group| !group.is_empty());
@@ -386,12 +382,14 @@ impl ServiceRevision {
 // === impl ServiceDeployment ===
 
 impl ServiceDeployment {
-    /// Whether it is still on its way to its target, rather than back or over.
+    /// Returns whether the service deployment is still rolling out its target: it has neither ended nor begun a
+    /// rollback.
     pub fn is_forward(&self) -> bool {
         !self.status.is_over() && self.rollback.is_none()
     }
 
-    /// The revision at which it ended well.
+    /// Returns the revision that was deployed successfully: the target, or the rollback's revision after a successful
+    /// rollback.
     pub fn reached(&self) -> Option<DeploymentId> {
         match self.status {
             ServiceDeploymentStatus::Successful => Some(self.target),
@@ -408,18 +406,20 @@ impl ServiceDeployment {
         }
     }
 
-    /// Every revision that it refers to.
+    /// Iterates over all revisions that the service deployment refers to: its sources, its target and any rollback
+    /// revision.
     pub fn revisions(&self) -> impl Iterator<Item = DeploymentId> {
         let back = self.rollback.as_ref().map(|rollback| rollback.revision);
         self.sources.iter().copied().chain([self.target]).chain(back)
     }
 
-    /// The hooks of this stage.
+    /// Iterates over the lifecycle hook runs of `stage`.
     pub fn hooks_at(&self, stage: Stage) -> impl Iterator<Item = &HookRun> {
         self.hooks.iter().filter(move |run| run.stage == stage)
     }
 
-    /// The stage that people are told: hooks of the reconciliation run before anything else.
+    /// Returns the stage to report in the API. This is `ReconcileService` while a hook of that stage is running, since
+    /// those hooks run first.
     pub fn shown_stage(&self) -> Stage {
         let reconciles = self.hooks_at(Stage::ReconcileService).any(|run| !run.status.is_over());
         if reconciles { Stage::ReconcileService } else { self.stage }
@@ -439,7 +439,7 @@ impl ServiceDeployment {
 // === impl ServiceDeploymentStatus ===
 
 impl ServiceDeploymentStatus {
-    /// Whether nothing comes after it.
+    /// Returns whether this is a terminal status.
     pub const fn is_over(self) -> bool {
         match self {
             Self::Pending
@@ -455,7 +455,7 @@ impl ServiceDeploymentStatus {
 // === impl Stage ===
 
 impl Stage {
-    /// As the API spells it.
+    /// Returns the stage as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::ReconcileService => "RECONCILE_SERVICE",
@@ -476,7 +476,7 @@ impl Stage {
 // === impl HookStatus ===
 
 impl HookStatus {
-    /// Whether it will not change any more.
+    /// Returns whether this is a terminal status.
     pub const fn is_over(self) -> bool {
         match self {
             Self::AwaitingAction | Self::InProgress => false,
@@ -488,7 +488,7 @@ impl HookStatus {
 // === impl Span ===
 
 impl Span {
-    /// Widens what is there so that it reaches from here to there.
+    /// Extends `span` to cover the period from `from` to `to`, or creates it if it is `None`.
     pub fn widen(span: &mut Option<Self>, from: Timestamp, to: Timestamp) {
         let to = to.max(from);
         let wider =

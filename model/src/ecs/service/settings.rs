@@ -1,4 +1,4 @@
-//! How a service is deployed, as far as planners read it: parsed once from its deployment configuration.
+//! The deployment settings that planners read, parsed once from a service's deployment configuration.
 
 use std::time::Duration;
 
@@ -10,115 +10,114 @@ use super::shifting::Shifting;
 use crate::core::id::TaskDefinitionKey;
 use crate::core::wire::Wire;
 
-/// What a deployment configuration says beside the percentages.
+/// A service's deployment configuration, except for the minimum and maximum percentages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeploymentSettings {
-    /// When to give a deployment up; none: never.
+    /// The deployment circuit breaker. `None` if it is disabled.
     #[serde(default)]
     pub breaker: Option<CircuitBreaker>,
-    /// When a deployment counts as done before every task is; none: when every task is.
+    /// The criteria for a deployment to succeed before all its tasks are healthy. `None` waits for all tasks.
     #[serde(default)]
     pub early_success: Option<EarlySuccess>,
-    /// What a deployment waits for at its stages.
+    /// The lifecycle hooks that a deployment waits for at its stages.
     #[serde(default)]
     pub hooks: Vec<Hook>,
-    /// What ends a deployment when it rings; none: nothing does.
+    /// The CloudWatch alarms that fail a deployment when they fire. `None` if no alarms are monitored.
     #[serde(default)]
     pub alarms: Option<Alarms>,
-    /// How traffic moves to a new revision; none: its tasks take the places of others one by one.
+    /// How traffic shifts to a new revision. `None` for rolling deployments.
     #[serde(default)]
     pub shifting: Option<Shifting>,
-    /// Never run two tasks at once, even when a host is lost.
+    /// If true, the service never runs two tasks at once, even when a host is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_one: bool,
 }
 
-/// Alarms that end a deployment.
+/// The CloudWatch alarms that fail a deployment when they fire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarms {
-    /// Their names.
     pub names: Vec<String>,
-    /// Whether the service then goes back to the last revision that worked.
+    /// Whether a firing alarm also rolls the service back to the last successful revision.
     pub rollback: bool,
 }
 
-/// When a deployment is given up.
+/// The settings of the circuit breaker, which fails a deployment after too many task failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CircuitBreaker {
-    /// Whether the service then goes back to the last revision that worked.
+    /// Whether tripping the breaker also rolls the service back to the last successful revision.
     pub rollback: bool,
-    /// Whether a healthy task makes the failures before it forgotten.
+    /// Whether a task that becomes healthy resets the failure count.
     pub reset_on_healthy_task: bool,
-    /// After how many failed tasks.
+    /// The number of failed tasks at which the breaker trips.
     pub threshold: Threshold,
 }
 
-/// How many failed tasks a deployment may have. Source: ECS API, `thresholdConfiguration`.
+/// The number of failed tasks at which the circuit breaker trips. Source: ECS API, `thresholdConfiguration`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Threshold {
-    /// So many.
+    /// A fixed number of tasks.
     Count(u32),
-    /// So many percent of the desired count, at least 3 and at most 200.
+    /// A percentage of the desired count, clamped to between 3 and 200 tasks.
     BoundedPercent(u32),
-    /// So many percent of the desired count.
+    /// A percentage of the desired count, without an upper limit.
     UnboundedPercent(u32),
 }
 
-/// When a deployment counts as done before every task is.
+/// The criteria for a deployment to succeed before all its tasks are healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlySuccess {
-    /// This much of the desired count is healthy.
+    /// The percentage of the desired count that must be healthy.
     pub healthy_percent: u32,
-    /// Whether the tasks that are replaced have to be gone first.
+    /// Whether the replaced tasks must be stopped before the deployment succeeds.
     pub after_cleanup: bool,
 }
 
-/// Something that a deployment waits for.
+/// A deployment lifecycle hook: a webhook, task or pause that a deployment waits for at certain stages.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hook {
-    /// `hookTargetArn` as it was given; empty for a pause.
+    /// The `hookTargetArn` from the request. Empty for a pause hook.
     pub target_arn: String,
-    /// What is done.
+    /// The action that the hook performs.
     pub target: HookTarget,
-    /// At which stages.
+    /// The deployment stages at which the hook runs.
     pub stages: Vec<Stage>,
-    /// How long it may take.
+    /// The maximum duration of one run of the hook.
     pub timeout: Duration,
-    /// What happens then.
+    /// The action to take if the hook times out.
     pub on_timeout: HookAction,
-    /// What is passed on.
+    /// The user-defined `hookDetails` value that is sent to the webhook.
     pub details: Option<Wire<prost_types::Value>>,
 }
 
-/// What a hook does.
+/// The action that a lifecycle hook performs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum HookTarget {
-    /// Nothing: it waits for ContinueServiceDeployment.
+    /// Pauses the deployment until ContinueServiceDeployment is called.
     Pause,
-    /// Asks this URL until it says that it succeeded or failed.
+    /// Calls this URL repeatedly until it reports success or failure.
     Webhook(String),
-    /// Runs one task, whose essential containers have to exit with 0.
+    /// Runs one task. The hook succeeds if the task's essential containers exit with 0.
     Task {
-        /// What it runs; none: what the service is to run.
+        /// The task definition to run. `None` uses the one that is being deployed.
         definition: Option<TaskDefinitionKey>,
-        /// What is changed of it.
+        /// The overrides for the hook's task.
         overrides: Option<Wire<pb::TaskOverride>>,
     },
 }
 
-/// How a deployment goes on.
+/// How a deployment proceeds after a lifecycle hook times out or a user resumes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HookAction {
-    /// As if the hook had succeeded.
+    /// Continues the deployment as if the hook had succeeded.
     Continue,
-    /// Back to the last revision that worked.
+    /// Rolls back to the last successful revision.
     RollBack,
 }
 
 // === impl DeploymentSettings ===
 
 impl DeploymentSettings {
-    /// The hooks that hold up this stage.
+    /// Iterates over the lifecycle hooks that run at `stage`.
     pub fn hooks_at(&self, stage: Stage) -> impl Iterator<Item = &Hook> {
         self.hooks.iter().filter(move |hook| hook.stages.contains(&stage))
     }
@@ -127,7 +126,7 @@ impl DeploymentSettings {
 // === impl CircuitBreaker ===
 
 impl Default for CircuitBreaker {
-    /// What ECS takes when nothing is said.
+    /// Returns ECS's default circuit breaker settings.
     fn default() -> Self {
         Self { rollback: false, reset_on_healthy_task: true, threshold: Threshold::BoundedPercent(50) }
     }
@@ -136,7 +135,8 @@ impl Default for CircuitBreaker {
 // === impl Threshold ===
 
 impl Threshold {
-    /// The number for a service of this size; never 0, which would fail a deployment before it begins.
+    /// Returns the failure threshold for a service with this desired count. It is never 0, which would fail a
+    /// deployment before it began.
     pub fn of(self, desired_count: u32) -> u32 {
         let share = |percent: u32| {
             let tasks = (u64::from(desired_count) * u64::from(percent)).div_ceil(100);
@@ -153,7 +153,7 @@ impl Threshold {
 // === impl EarlySuccess ===
 
 impl EarlySuccess {
-    /// How many tasks have to be healthy.
+    /// Returns the number of tasks that must be healthy for early success, rounded up.
     pub fn needed(self, desired_count: u32) -> u32 {
         let tasks = (u64::from(desired_count) * u64::from(self.healthy_percent)).div_ceil(100);
         u32::try_from(tasks).unwrap_or(u32::MAX)
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn thresholds_follow_the_desired_count_as_ecs_rounds_them() {
         use super::Threshold::{BoundedPercent, Count, UnboundedPercent};
-        // threshold, desired, expected
+        // Columns: threshold setting, desired count, expected number of failures.
         let rows = [
             (BoundedPercent(50), 1, 3),
             (BoundedPercent(50), 5, 3),

@@ -1,4 +1,5 @@
-//! How traffic moves to a new revision of a service that has two target groups: at once, a little first, or step by step.
+//! The strategies for shifting traffic to a new revision of a service with two target groups: blue/green, canary and
+//! linear.
 
 use std::time::Duration;
 
@@ -9,55 +10,56 @@ use super::Service;
 use super::rollout::Stage;
 use crate::core::id::DeploymentId;
 
-/// All traffic, in thousandths.
+/// The share that represents all traffic. Shares are in thousandths.
 pub const ALL: u32 = 1_000;
 
-/// What a deployment strategy other than ROLLING says.
+/// The traffic shifting settings of a deployment strategy other than ROLLING.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shifting {
-    /// By which steps.
+    /// The steps in which traffic shifts to the new revision.
     pub steps: Steps,
-    /// How long both revisions run once the new one has everything.
+    /// How long both revisions keep running after the new one has received all traffic.
     pub bake: Duration,
 }
 
-/// The steps in which traffic moves. Shares are in thousandths.
+/// The steps in which traffic shifts to a new revision. Shares are in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Steps {
-    /// BLUE_GREEN: one.
+    /// BLUE_GREEN: shifts all traffic in one step.
     AtOnce,
-    /// CANARY: this share, and after a pause the rest.
+    /// CANARY: shifts `share` first, and the rest after `pause`.
     Canary {
-        /// The share.
+        /// The share of traffic in the first step, in thousandths.
         share: u32,
-        /// The pause.
+        /// The wait before the remaining traffic shifts.
         pause: Duration,
     },
-    /// LINEAR: this share each time, with a pause between two steps.
+    /// LINEAR: shifts a further `share` in each step, with `pause` between steps.
     Linear {
-        /// The share.
+        /// The share of traffic added in each step, in thousandths.
         share: u32,
-        /// The pause.
+        /// The wait between two steps.
         pause: Duration,
     },
 }
 
-/// How much of its requests a service gives to a revision that is to replace another.
+/// The split of a service's traffic between the old and the new revision during a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Division {
     /// The deployment of the new revision.
     pub next: DeploymentId,
-    /// Its share, in thousandths.
+    /// The new revision's share of production traffic, in thousandths.
     pub share: u32,
-    /// Whether it gets those that are tests.
+    /// Whether the new revision receives the test traffic.
     pub has_tests: bool,
 }
 
 // === impl Service ===
 
 impl Service {
-    /// Gives each load balancer without an alternate target group the one that it last had. A rollback restores the load
-    /// balancers of a revision but keeps the strategy, which may need two target groups.
+    /// Gives each load balancer that lacks an alternate target group the one that it last had. This is needed because a
+    /// rollback restores a revision's load balancers but keeps the deployment strategy, which may need two target
+    /// groups.
     pub(crate) fn restore_pairs(&self, balancers: &mut [pb::LoadBalancer]) {
         for balancer in balancers.iter_mut().filter(|one| one.advanced_configuration.is_none()) {
             let targets = self.records.deployments.iter().rev().map(|record| record.target);
@@ -69,13 +71,15 @@ impl Service {
         }
     }
 
-    /// How its traffic is divided, as long as both revisions have tasks.
+    /// Returns the traffic split of the latest traffic-shifting deployment, or `None` unless both revisions still have
+    /// a live deployment.
     pub fn division(&self) -> Option<Division> {
         let record = self.records.deployments.back()?;
         let before = record.shift.strategy.and(record.shift.before)?;
         let is_there = |id| self.deployment(id).is_some();
         let is_forward = record.rollback.is_none();
-        // After a late rollback the previous revision may have no tasks yet, so every task gets requests.
+        // After a rollback from the `CleanUp` stage the previous revision may have no tasks yet, so report no split and
+        // let every task receive requests.
         let is_divided = is_forward || record.stage < Stage::CleanUp;
         (is_divided && is_there(before) && is_there(record.target)).then_some(Division {
             next: record.target,
@@ -88,7 +92,7 @@ impl Service {
 // === impl Steps ===
 
 impl Steps {
-    /// The share of the new revision after the next step.
+    /// Returns the new revision's share of traffic after the next step, given its current `share`.
     pub fn next(self, share: u32) -> u32 {
         match self {
             Self::AtOnce => ALL,
@@ -98,7 +102,7 @@ impl Steps {
         }
     }
 
-    /// How long a share lasts until the next step.
+    /// Returns the wait between two steps of the traffic shift.
     pub fn pause(self) -> Duration {
         match self {
             Self::AtOnce => Duration::ZERO,

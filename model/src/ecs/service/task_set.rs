@@ -1,4 +1,4 @@
-//! Task sets: shares of a service that somebody else deploys.
+//! Task sets: groups of a service's tasks that an external deployment controller manages.
 
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -8,55 +8,53 @@ use crate::core::id::DeploymentId;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
-/// Who deploys a service.
+/// The deployment controller type of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Controller {
-    /// The service scheduler: rolling deployments.
+    /// The service scheduler runs the deployments.
     #[default]
     Ecs,
-    /// Somebody else, with task sets.
+    /// An external controller deploys the service by managing its task sets.
     External,
 }
 
-/// A share of a service's tasks, of one task definition.
+/// A group of a service's tasks that share one task definition, sized as a percentage of the desired count.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TaskSet {
-    /// Its id and task definition, and how its tasks do.
+    /// The task set's id, task definition and failure counts, stored in the form of a deployment.
     pub deployment: Deployment,
-    /// What it is to the service.
     pub status: TaskSetStatus,
-    /// Its share of the desired count, in hundredths of a percent.
+    /// The task set's share of the service's desired count, in hundredths of a percent.
     pub scale_basis_points: u32,
-    /// Whether all its tasks run and are well, as far as was last seen.
+    /// Whether all tasks of the set were running and healthy when the planner last checked.
     pub stable: bool,
-    /// When that last changed.
+    /// When `stable` last changed.
     pub stable_at: Timestamp,
-    /// The token it was created with, which makes a repeated creation harmless.
+    /// The idempotency token of the request that created the task set.
     pub client_token: Option<String>,
-    /// External id, network, tags and the rest that is only echoed.
+    /// The remaining settings in their API form, such as the external id, network configuration and tags.
     pub spec: Wire<pb::TaskSet>,
 }
 
-/// What a task set is to its service.
+/// The role of a task set in its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskSetStatus {
-    /// It serves production traffic.
+    /// The task set serves production traffic.
     Primary,
-    /// It does not.
+    /// The task set does not serve production traffic.
     Active,
-    /// It was deleted, its tasks are stopping.
+    /// The task set was deleted, and its tasks are stopping.
     Draining,
 }
 
 // === impl TaskSet ===
 
 impl TaskSet {
-    /// Its id.
     pub fn id(&self) -> DeploymentId {
         self.deployment.id
     }
 
-    /// How many tasks it is to have. Source: ECS API, `computedDesiredCount`: rounded up.
+    /// Returns the task set's share of `desired_count`, rounded up. Source: ECS API, `computedDesiredCount`.
     pub fn computed_desired_count(&self, desired_count: u32) -> u32 {
         match self.status {
             TaskSetStatus::Draining => 0,
@@ -71,7 +69,7 @@ impl TaskSet {
 // === impl TaskSetStatus ===
 
 impl TaskSetStatus {
-    /// As the API spells it.
+    /// Returns the status as the ECS API spells it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Primary => "PRIMARY",
@@ -99,7 +97,7 @@ mod tests {
             client_token: None,
             spec: Wire::default(),
         };
-        // scale, desired, tasks
+        // Columns: scale in basis points, desired count, expected number of tasks.
         for (scale, desired, tasks) in
             [(10_000, 3, 3), (5_000, 3, 2), (100, 3, 1), (0, 3, 0), (3_333, 100, 34), (10_000, 0, 0)]
         {

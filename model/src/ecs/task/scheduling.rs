@@ -1,4 +1,4 @@
-//! What was decided about a task when it was placed.
+//! The placement inputs and decisions that are stored with a task.
 
 use std::sync::Arc;
 
@@ -10,43 +10,43 @@ use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::volume::Attachment;
 
-/// What the placer was asked for a task, and what it chose besides the instance.
+/// A task's placement inputs, and the placement decisions other than the instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheduling {
-    /// Constraints and strategies of the call; those of a service's task are its service's.
+    /// The placement constraints and strategies of the request. A service task uses those of its service instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Arc<PlacementRules>>,
-    /// The task that it takes the place of, which stays until this one is healthy.
+    /// The task that this task replaces. The old task runs until this one is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<TaskId>,
-    /// The GPUs that its containers have to themselves, in the order of the containers.
+    /// The GPUs assigned exclusively to the task's containers, in container order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<String>,
-    /// Why it was placed where it is.
+    /// Why the task was placed on its instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<Arc<Decision>>,
-    /// How it may wait for a place, if it may.
+    /// The task's queue settings. `None` if the task may not wait for placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<Queueing>,
-    /// Its persistent volumes.
+    /// The task's persistent volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Attachment>,
-    /// It may run only while its host holds a lease.
+    /// Whether the task may run only while its host holds a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
-    /// Its place in a VPC. None for an ordinary task of the default VPC.
+    /// The task's network interface in a VPC. `None` for an ordinary task in the default VPC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<Arc<Interface>>,
 }
 
-/// How a task waits for a place.
+/// The settings and state of a task that may wait in the queue for placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queueing {
-    /// Those of a higher one come first.
+    /// Tasks with a higher priority are placed first.
     pub priority: i32,
-    /// When it is given up; never when there is none.
+    /// When the task stops waiting for placement. `None` means that it waits indefinitely.
     pub deadline: Option<Timestamp>,
-    /// Since when instances are kept free for it, because others have been passing it.
+    /// When the queue began to reserve instances for the task, because other tasks kept overtaking it.
     #[serde(default)]
     pub claimed_at: Option<Timestamp>,
 }

@@ -1,12 +1,12 @@
-//! The status of a task as ECS shows it. A task with an address of its own goes through more of them than its agent tells
-//! apart; what is missing follows from what is known. Nothing is decided by it: planners read what was observed.
+//! The task status that the ECS API shows. A task with its own IP address passes through more statuses than its agent
+//! distinguishes, so the missing ones are derived. The result is only for display: planners read the observed status.
 
 use super::{ContainerStatus, DesiredStatus, Task, TaskStatus};
 
 // === impl Task ===
 
 impl Task {
-    /// The status that ECS would show.
+    /// Returns the `lastStatus` that ECS would show for the task.
     pub fn shown_status(&self) -> TaskStatus {
         let seen = &self.observed;
         if self.is_held() {
@@ -30,7 +30,7 @@ impl Task {
         }
     }
 
-    /// Whether a container has run.
+    /// Returns whether any of the task's containers has left PENDING.
     fn is_begun(&self) -> bool {
         self.observed.containers.iter().any(|seen| seen.last_status != ContainerStatus::Pending)
     }

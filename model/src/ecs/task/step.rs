@@ -1,180 +1,175 @@
-//! What the containers of one task need next.
+//! Decides the next actions for the containers of one task.
 //!
-//! [`next_step`] is the whole of the decision: an agent gathers what it observes, asks, carries the step out, and asks
-//! again when anything has changed. It keeps nothing between two calls, so an agent that was restarted in the middle of
-//! a launch goes on exactly where the containers are.
+//! [`next_step`] makes the whole decision. The agent collects its observations, calls the function, carries out the
+//! step, and calls it again after any change. The function is stateless, so an agent that restarts during a launch
+//! resumes from the containers' actual state.
 //!
-//! What holds true: a container is created only when everything it depends on is satisfied, containers are stopped in
-//! the reverse order, nothing is launched once the task is stopping, and a container under an operation is left alone.
+//! Invariants: a container is created only when all its dependencies are satisfied, containers stop in reverse
+//! dependency order, nothing is launched once the task is stopping, and a container with an operation in progress is
+//! left alone (except that a pull can be abandoned).
 
-/// The state the controller wants a task in.
+/// The status that the controller requires a task to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DesiredStatus {
-    /// Launch what is not running.
+    /// Launch the containers that are not running yet.
     Running,
-    /// Stop what is running, launch nothing.
+    /// Stop the running containers, and launch no others.
     Stopped,
 }
 
-/// What has to be true of another container before one is created.
+/// The state that a dependency must reach before the dependent container is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// It exists: enough for its volumes to be mounted.
+    /// The dependency has been created, which is enough to mount its volumes.
     Create,
-    /// It has been started.
+    /// The dependency has been started.
     Start,
-    /// It has run to its end, with any exit code.
+    /// The dependency has exited, with any exit code.
     Complete,
-    /// It has run to its end and exited with 0.
+    /// The dependency has exited with 0.
     Success,
-    /// Its health check passes.
+    /// The dependency passes its health check.
     Healthy,
 }
 
-/// One edge of the order in which containers start.
+/// An edge in the start-up dependency graph of a task's containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// Position of the container that is waited for.
+    /// The index of the container to wait for.
     pub on: usize,
-    /// What is waited for.
+    /// The state that the awaited container must reach.
     pub condition: Condition,
 }
 
-/// When a container that exited is started again in place.
+/// The rules for restarting an exited container in place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// A run shorter than this is not repeated.
+    /// A container that ran for less than this time is not restarted.
     pub period_ms: i64,
-    /// Exit codes that mean the container is done.
+    /// Exit codes after which the container is not restarted.
     pub ignored_exit_codes: Vec<i32>,
 }
 
-/// One container as its definition wants it.
+/// The settings from a container definition that control when the container starts and stops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Container {
     /// The task stops when this container does.
     pub essential: bool,
-    /// What has to hold before it is created.
+    /// The dependencies that must be satisfied before the container is created.
     pub depends_on: Vec<Dependency>,
-    /// How long dependents wait for this container to complete, succeed or become healthy.
+    /// How long dependent containers wait for this container to complete, succeed or become healthy.
     pub start_timeout_ms: Option<i64>,
-    /// Whether it is started again when it exits.
+    /// `None` if the container is never restarted after it exits.
     pub restart_policy: Option<RestartPolicy>,
 }
 
-/// The task as the controller wants it.
+/// The desired state of a task.
 #[derive(Clone, Copy, Debug)]
 pub struct Desired<'a> {
-    /// Whether it is to run.
     pub status: DesiredStatus,
-    /// Its containers, in the order of the task definition.
+    /// The task's containers, in task definition order.
     pub containers: &'a [Container],
 }
 
-/// How far a container has come. It only moves forward, but for a restart in place and for one that is made anew because
-/// the ports of the host that were chosen for it went to somebody else.
+/// A container's lifecycle stage. The stage only moves forward, except when the container restarts in place, or is
+/// recreated because the host ports chosen for it were already taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Nothing has been done for it.
+    /// The container's image has not been pulled yet.
     #[default]
     Waiting,
-    /// Its image is on the host.
+    /// The container's image is on the host.
     Pulled,
-    /// It exists and was never started.
+    /// The container exists but has never been started.
     Created,
-    /// It runs.
     Running,
-    /// It ended, or it will never be launched.
+    /// The container has exited, or will never be launched.
     Stopped,
 }
 
-/// What the container's health check says.
+/// The result of a container's health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// It has not said anything, or there is none.
+    /// There is no result yet, or no health check.
     #[default]
     Unknown,
-    /// It passes.
     Healthy,
-    /// It failed as often as it may.
+    /// The health check has failed and used up its retries.
     Unhealthy,
 }
 
-/// One container as the agent sees it.
+/// The state of one container as the agent observes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// How far it has come.
     pub stage: Stage,
-    /// The operation that is under way on it.
+    /// The operation in progress on the container, if any.
     pub busy: Option<Action>,
-    /// What its health check says.
     pub health: Health,
-    /// It could not be pulled, created or started.
+    /// Whether pulling the image, or creating or starting the container, failed.
     pub failed: bool,
-    /// With what it exited, when that is known.
+    /// The container's exit code, if known.
     pub exit_code: Option<i32>,
-    /// When it was started last.
+    /// When the container last started.
     pub started_at_ms: Option<i64>,
-    /// When it ended last.
+    /// When the container last exited.
     pub exited_at_ms: Option<i64>,
 }
 
-/// The task as the agent sees it, position by position.
+/// The state of a task as the agent observes it.
 #[derive(Clone, Copy, Debug)]
 pub struct Observed<'a> {
-    /// Its containers, in the order of the task definition.
+    /// The task's containers, in task definition order.
     pub containers: &'a [Seen],
-    /// A [`Step::Stop`] was given and recorded.
+    /// Whether the agent has received and recorded a [`Step::Stop`].
     pub stopping: bool,
-    /// The present.
     pub now_ms: i64,
 }
 
-/// Something to do to one container.
+/// An operation to perform on one container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Get its image.
+    /// Pull the container's image.
     Pull,
-    /// Create it.
     Create,
-    /// Start it, for the first time or again.
+    /// Start or restart the container.
     Start,
-    /// Ask it to end, and end it when it does not.
+    /// Signal the container to stop, and kill it if it does not.
     Stop,
-    /// Give up a container that never started: the task stops, or does without it because what it depends on can never be.
+    /// Abandon a container that never started, because the task is stopping, or because the container is not essential
+    /// and its dependencies can never be satisfied.
     Discard,
 }
 
 /// Why a task has to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopCause {
-    /// It is wanted.
+    /// The task's desired status is STOPPED.
     Desired,
-    /// This essential container ended.
+    /// The essential container at this index exited.
     EssentialExited(usize),
-    /// This essential container could not be launched.
+    /// The essential container at this index could not be launched.
     FailedToStart(usize),
-    /// What this essential container depends on can never be.
+    /// The essential container at this index has a dependency that can never be satisfied.
     Unresolvable(usize),
 }
 
-/// What to do next.
+/// The agent's next step for a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, until something changes or this moment comes.
+    /// Do nothing until a container changes or `until_ms` is reached.
     Wait {
-        /// When a start timeout runs out.
+        /// When the earliest start timeout expires, if any.
         until_ms: Option<i64>,
     },
-    /// Carry these out, all at once.
+    /// Perform these actions concurrently. Each is paired with its container's index.
     Act(Vec<(usize, Action)>),
-    /// Record that the task is stopping, and why; then ask again.
+    /// Record that the task is stopping, and why. Then call [`next_step`] again.
     Stop(StopCause),
-    /// Every container has ended: so has the task.
+    /// All containers have stopped, so the task is finished.
     Finish,
 }
 
-/// The next step of one task.
+/// Returns the agent's next step for a task, given its desired and observed state.
 #[must_use]
 pub fn next_step(desired: Desired<'_>, observed: Observed<'_>) -> Step {
     if observed.stopping {
@@ -184,7 +179,8 @@ pub fn next_step(desired: Desired<'_>, observed: Observed<'_>) -> Step {
         return Step::Stop(cause);
     }
     let acts = indexed(desired, observed).filter_map(|(at, container, seen)| {
-        // It is one that the task can do without: for any other there was a cause to stop.
+        // Only a non-essential container can be abandoned here: for an essential one, `stop_cause` has already stopped
+        // the task.
         let is_given_up = is_hopeless(container, seen, desired, observed);
         let action = if is_given_up { give_up(seen) } else { launch_action(container, seen, observed) };
         action.map(|action| (at, action))
@@ -193,7 +189,7 @@ pub fn next_step(desired: Desired<'_>, observed: Observed<'_>) -> Step {
     if acts.is_empty() { Step::Wait { until_ms: next_timeout(desired, observed) } } else { Step::Act(acts) }
 }
 
-/// Whether every dependency points at another container of the task and none waits for itself over others.
+/// Returns whether every dependency refers to another container of the task, and the dependencies have no cycle.
 #[must_use]
 pub fn can_be_ordered(containers: &[Container]) -> bool {
     let in_range = |container: &Container| container.depends_on.iter().all(|edge| edge.on < containers.len());
@@ -201,7 +197,7 @@ pub fn can_be_ordered(containers: &[Container]) -> bool {
         return false;
     }
     let mut ordered = vec![false; containers.len()];
-    // Each round orders at least one more container, or what is left is a cycle.
+    // Each round orders at least one more container, unless the remaining containers are blocked by a cycle.
     for _ in 0..containers.len() {
         for (at, container) in containers.iter().enumerate() {
             ordered[at] = ordered[at] || container.depends_on.iter().all(|edge| ordered[edge.on]);
@@ -210,7 +206,7 @@ pub fn can_be_ordered(containers: &[Container]) -> bool {
     ordered.into_iter().all(|is_ordered| is_ordered)
 }
 
-/// Whether this container is started again although it ended.
+/// Returns whether the container has exited and its restart policy requires a restart.
 #[must_use]
 pub fn restarts(container: &Container, seen: &Seen) -> bool {
     let (Some(policy), Some(code)) = (&container.restart_policy, seen.exit_code) else { return false };
@@ -249,7 +245,7 @@ fn stop_cause(desired: Desired<'_>, observed: Observed<'_>) -> Option<StopCause>
         .map(|(at, _, _)| StopCause::Unresolvable(at))
 }
 
-/// Whether a container will never be created, because of what it depends on.
+/// Returns whether a container will never be created, because one of its dependencies can never be satisfied.
 fn is_hopeless(container: &Container, seen: &Seen, desired: Desired<'_>, observed: Observed<'_>) -> bool {
     seen.stage < Stage::Created && container.depends_on.iter().any(|edge| hopeless(*edge, desired, observed))
 }
@@ -286,7 +282,7 @@ fn satisfied(edge: Dependency, observed: Observed<'_>) -> bool {
     }
 }
 
-/// Whether this dependency is not satisfied and never will be.
+/// Returns whether the dependency is unsatisfied and can never be satisfied.
 fn hopeless(edge: Dependency, desired: Desired<'_>, observed: Observed<'_>) -> bool {
     let (Some(container), Some(target)) = (desired.containers.get(edge.on), observed.containers.get(edge.on))
     else {
@@ -296,12 +292,12 @@ fn hopeless(edge: Dependency, desired: Desired<'_>, observed: Observed<'_>) -> b
         return false;
     }
     let over = target.stage == Stage::Stopped && !restarts(container, target);
-    // It failed as often as it may: that is what its check was to find out.
+    // An unhealthy container has used up its health check retries, so the result is treated as final.
     let is_sick = edge.condition == Condition::Healthy && target.health == Health::Unhealthy;
     over || is_sick || deadline(edge, container, target).is_some_and(|deadline| deadline <= observed.now_ms)
 }
 
-/// When dependents give this container up.
+/// Returns when dependent containers stop waiting for `container`, or `None` if no start timeout applies.
 fn deadline(edge: Dependency, container: &Container, target: &Seen) -> Option<i64> {
     match edge.condition {
         Condition::Create | Condition::Start => None,
@@ -337,7 +333,7 @@ fn stop_step(containers: &[Container], seen: &[Seen]) -> Step {
 fn stop_action(at: usize, containers: &[Container], seen: &[Seen]) -> Option<Action> {
     match (seen[at].stage, seen[at].busy) {
         (Stage::Stopped, _) => None,
-        // A pull may take hours, and nothing that exists depends on how it ends.
+        // Do not wait for an image pull: it may take hours, and no existing container depends on its result.
         (Stage::Waiting, None | Some(Action::Pull)) | (Stage::Pulled | Stage::Created, None) => {
             Some(Action::Discard)
         }

@@ -1,4 +1,4 @@
-//! Account settings: what may be asked of them.
+//! Validates requests for ECS account settings.
 
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
@@ -12,24 +12,24 @@ use crate::ecs::command::AccountSetting;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Entries of a page. Source: ECS API, `ListAccountSettings.maxResults`.
+/// The page size. Source: ECS API, `ListAccountSettings.maxResults`.
 const PAGE: usize = 10;
 
-/// A setting as it is shown: its name, its value, and whose it is.
+/// An account setting as the API returns it, with its name, value and principal.
 pub type Shown = pb::Setting;
 
-/// PutAccountSetting: for the caller, or for another principal.
+/// Validates PutAccountSetting, which sets a value for the caller or for another principal.
 pub fn put(request: &pb::PutAccountSettingRequest, view: &State, admission: &Admission) -> Accepted<Shown> {
     let principal = principal(request.principal_arn.as_deref(), view, admission)?;
     set(request.name, request.value(), Some(principal), view)
 }
 
-/// PutAccountSettingDefault: for everybody who has none of their own.
+/// Validates PutAccountSettingDefault, which sets the value for all principals that have not set their own.
 pub fn put_default(request: &pb::PutAccountSettingDefaultRequest, view: &State) -> Accepted<Shown> {
     set(request.name, request.value(), None, view)
 }
 
-/// DeleteAccountSetting: the account's own counts again.
+/// Validates DeleteAccountSetting, after which the account default applies to the principal again.
 pub fn delete(
     request: &pb::DeleteAccountSettingRequest,
     view: &State,
@@ -43,7 +43,8 @@ pub fn delete(
     Ok((shown, Command::PutAccountSetting(AccountSetting { principal: Some(principal), name, value: None })))
 }
 
-/// ListAccountSettings: what was set for a principal, or with `effectiveSettings` what counts for it.
+/// Serves ListAccountSettings: returns the values set for a principal or, with `effectiveSettings`, the values in
+/// effect for it.
 pub fn list(request: &pb::ListAccountSettingsRequest, view: &State, admission: &Admission) -> Listed<Shown> {
     if request.max_results.is_some_and(|asked| !(1..=10).contains(&asked)) {
         let asked = request.max_results();
@@ -69,13 +70,13 @@ pub fn list(request: &pb::ListAccountSettingsRequest, view: &State, admission: &
     Ok(bounds.cut(settings.filter_map(of).collect::<Vec<_>>(), Order::Ascending, key))
 }
 
-/// What counts for a principal; nothing for a setting that there is not.
+/// Returns the value of a setting that is in effect for `principal`, or `None` for an unknown setting.
 pub(super) fn in_force<'a>(setting: pb::SettingName, principal: &str, view: &'a State) -> Option<&'a str> {
     let own = view.account_setting(Some(principal), setting.aws_name());
     own.or_else(|| of_account(setting, view))
 }
 
-/// What counts for everybody who has no setting of their own.
+/// Returns the account default of a setting, which applies to principals that have not set their own value.
 fn of_account(setting: pb::SettingName, view: &State) -> Option<&str> {
     let account = view.account_setting(None, setting.aws_name());
     account.or_else(|| rules(setting).map(|rules| rules.default))
@@ -106,7 +107,8 @@ fn known(name: Option<i32>) -> Result<(pb::SettingName, Rules), ApiError> {
     rules.ok_or_else(|| ApiError::invalid("Setting name can not be blank."))
 }
 
-/// The root of the account stands for its default; anybody else is a user or a role of this account.
+/// Returns the principal ARN that a request refers to, which is the caller's if `given` is absent or empty. A given ARN
+/// must be the root, a user or a role of this account.
 fn principal(given: Option<&str>, view: &State, admission: &Admission) -> Result<String, ApiError> {
     let Some(arn) = given.filter(|arn| !arn.is_empty()) else { return Ok(admission.principal.clone()) };
     let scope = view.scope();

@@ -1,6 +1,6 @@
-//! Validates requests about capacity providers.
+//! Validates requests for ECS capacity providers.
 //!
-//! The group of a provider need not exist. Such a provider has only the hosts that were added by hand.
+//! A provider's Auto Scaling group need not exist. In that case the provider has only hosts that were added manually.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -26,22 +26,22 @@ mod managed;
 mod requirements;
 pub(super) mod strategy;
 
-/// Names that AWS keeps for itself. Source: ECS API, `CreateCapacityProvider.name`.
+/// The name prefixes that AWS reserves. Source: ECS API, `CreateCapacityProvider.name`.
 const RESERVED: [&str; 3] = ["aws", "ecs", "fargate"];
 
-/// Entries of a page. Source: ECS API, `DescribeCapacityProviders.maxResults`.
+/// The page size. Source: ECS API, `DescribeCapacityProviders.maxResults`.
 const PAGE: usize = 10;
 
-/// What DescribeCapacityProviders shows: a page, and what was not found.
+/// The result of DescribeCapacityProviders.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described {
-    /// Names of those that are there; some of them built in.
+    /// The names of the capacity providers that were found, which may include built-in providers.
     pub page: page::Page<String>,
-    /// Those that are not.
+    /// A failure for each requested capacity provider that does not exist.
     pub failures: Vec<pb::Failure>,
 }
 
-/// CreateCapacityProvider.
+/// Validates CreateCapacityProvider.
 pub fn create(
     request: &pb::CreateCapacityProviderRequest,
     view: &State,
@@ -100,7 +100,7 @@ pub fn create(
     put(provider, view, drivers, admission)
 }
 
-/// UpdateCapacityProvider. What is not given stays.
+/// Validates UpdateCapacityProvider. Omitted fields keep their values.
 pub fn update(
     request: &pb::UpdateCapacityProviderRequest,
     view: &State,
@@ -131,13 +131,13 @@ pub fn update(
             ));
         }
     }
-    // Terraform polls DescribeCapacityProviders for it.
+    // Terraform polls DescribeCapacityProviders until it sees this update status.
     spec.update_status = Some(pb::CapacityProviderUpdateStatus::UpdateComplete.into());
     provider.spec = Wire::new(spec);
     put(provider, view, drivers, admission)
 }
 
-/// DeleteCapacityProvider. The response shows it as it was.
+/// Validates DeleteCapacityProvider. The response contains the provider as it was before the deletion.
 pub fn delete(
     request: &pb::DeleteCapacityProviderRequest,
     view: &State,
@@ -210,7 +210,8 @@ fn updated(
     group
 }
 
-/// DescribeCapacityProviders. Without names it lists all, or those of the cluster.
+/// Serves DescribeCapacityProviders. If the request names no providers, returns all providers, or all that are
+/// available in the given cluster.
 pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) -> Result<Described, ApiError> {
     let cluster = named_cluster(request.cluster.as_deref(), view)?;
     enums::members::<pb::CapacityProviderField>("include", &request.include)?;
@@ -244,7 +245,7 @@ pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) ->
     Ok(Described { page: bounds.cut(found, Order::Ascending, Clone::clone), failures })
 }
 
-/// PutClusterCapacityProviders. Both lists are replaced as they are given.
+/// Validates PutClusterCapacityProviders, which replaces both the cluster's providers and its default strategy.
 pub fn put_of_cluster(
     request: &pb::PutClusterCapacityProvidersRequest,
     view: &State,
@@ -270,7 +271,8 @@ pub fn put_of_cluster(
     Ok((cluster.name.clone(), Command::UpdateCluster(cluster)))
 }
 
-/// The providers and the default strategy to store with a cluster. Its providers of managed instances are implied.
+/// Validates and returns the capacity providers and default strategy to store with a cluster. The cluster's own managed
+/// instances providers are implicit, so they are left out of the list.
 pub(super) fn of_cluster(
     cluster: &ClusterName,
     (references, default): (&[String], &[pb::CapacityProviderStrategyItem]),
@@ -298,7 +300,8 @@ pub(super) fn of_cluster(
     Ok((names, default))
 }
 
-/// The command that removes the providers which users created from a cluster, so that they can be deleted after it.
+/// Returns the command, if one is needed, that detaches user-created capacity providers from a cluster, so that they
+/// can be deleted after the cluster.
 pub(super) fn release(cluster: &Cluster) -> Option<Command> {
     let mut spec = cluster.spec.to_owned_message();
     spec.capacity_providers.retain(|name| BUILT_IN.contains(&name.as_str()));
@@ -307,7 +310,8 @@ pub(super) fn release(cluster: &Cluster) -> Option<Command> {
         .then(|| Command::UpdateCluster(Cluster { spec: Wire::new(spec), ..cluster.clone() }))
 }
 
-/// The machines of a group join one cluster, so its provider cannot serve a second one.
+/// Checks that a capacity provider exists and does not belong to another cluster. The machines of its Auto Scaling
+/// group can join only one cluster.
 fn check_available(name: &str, cluster: &ClusterName, view: &State) -> Result<(), ApiError> {
     let provider = view.capacity_provider(name).ok_or_else(|| {
         ApiError::invalid(
@@ -329,7 +333,8 @@ fn named_cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<Option<
     reference.filter(|text| !text.is_empty()).map(|text| name::active_cluster(Some(text), view)).transpose()
 }
 
-/// A provider that a user created, by name or ARN. One that belongs to another cluster is not found.
+/// Finds a user-created capacity provider by name or ARN. A provider that belongs to another cluster is reported as not
+/// found.
 fn own<'a>(
     reference: &str,
     cluster: Option<&Cluster>,
@@ -356,7 +361,7 @@ fn short<'a>(reference: &'a str, view: &State) -> Result<&'a str, ApiError> {
         .map_err(|_| ApiError::invalid(format!("Invalid capacity provider ARN: {reference}.")))
 }
 
-/// What ECS fills in. Source: ECS API, `ManagedScaling`.
+/// Validates an Auto Scaling group provider and fills in ECS's defaults. Source: ECS API, `ManagedScaling`.
 fn with_defaults(mut group: pb::AutoScalingGroupProvider) -> Result<pb::AutoScalingGroupProvider, ApiError> {
     let scaling = group.managed_scaling.get_or_insert_default();
     enums::member::<pb::ManagedScalingStatus>("managedScaling.status", scaling.status)?;

@@ -1,4 +1,4 @@
-//! Clusters: what may be asked of them.
+//! Validates requests for ECS clusters.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -18,7 +18,7 @@ use crate::servicediscovery;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Found, Listed, unsupported};
 
-/// CreateCluster. A cluster of that name that is ACTIVE already is the answer as it is.
+/// Validates CreateCluster. If an ACTIVE cluster with that name exists, the response returns it unchanged.
 pub fn create(
     request: &pb::CreateClusterRequest,
     view: &State,
@@ -53,7 +53,7 @@ pub fn create(
     Ok((name, together(made.into_iter().collect(), Command::CreateCluster(cluster))))
 }
 
-/// UpdateCluster. What is not given stays.
+/// Validates UpdateCluster. Omitted fields keep their values.
 pub fn update(
     request: &pb::UpdateClusterRequest,
     view: &State,
@@ -76,7 +76,7 @@ pub fn update(
     Ok((cluster.name.clone(), together(made.into_iter().collect(), Command::UpdateCluster(cluster))))
 }
 
-/// UpdateClusterSettings. Settings that are not given stay.
+/// Validates UpdateClusterSettings. Omitted settings keep their values.
 pub fn update_settings(request: &pb::UpdateClusterSettingsRequest, view: &State) -> Accepted<ClusterName> {
     let mut cluster = required(request.cluster.as_deref(), view)?.clone();
     if request.settings.is_empty() {
@@ -88,7 +88,7 @@ pub fn update_settings(request: &pb::UpdateClusterSettingsRequest, view: &State)
     Ok((cluster.name.clone(), Command::UpdateCluster(cluster)))
 }
 
-/// DeleteCluster.
+/// Validates DeleteCluster.
 pub fn delete(request: &pb::DeleteClusterRequest, view: &State) -> Accepted<ClusterName> {
     let cluster = required(request.cluster.as_deref(), view)?;
     let name = cluster.name.clone();
@@ -97,7 +97,8 @@ pub fn delete(request: &pb::DeleteClusterRequest, view: &State) -> Accepted<Clus
     Ok((name.clone(), together(release, Command::DeleteCluster(name))))
 }
 
-/// DescribeClusters. `include` is a matter of rendering: see [`crate::core::enums::members`].
+/// Serves DescribeClusters. `include` is only validated here, with [`crate::core::enums::members`], and takes effect
+/// when the response is rendered.
 pub fn describe<'a>(request: &pb::DescribeClustersRequest, view: &'a State) -> Found<'a, Cluster> {
     enums::members::<pb::ClusterField>("include", &request.include)?;
     if request.clusters.len() > NAMES_PER_DESCRIBE {
@@ -120,7 +121,7 @@ pub fn describe<'a>(request: &pb::DescribeClustersRequest, view: &'a State) -> F
     Ok((found, failures))
 }
 
-/// ListClusters: the ACTIVE ones.
+/// Serves ListClusters, which returns only ACTIVE clusters.
 pub fn list(request: &pb::ListClustersRequest, view: &State) -> Listed<ClusterName> {
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let clusters = view.clusters_after(bounds.after_name());
@@ -128,7 +129,8 @@ pub fn list(request: &pb::ListClustersRequest, view: &State) -> Listed<ClusterNa
     Ok(bounds.take(active.map(|cluster| cluster.name.clone()), ClusterName::to_string))
 }
 
-/// The cluster of a call for which `default` does not stand in.
+/// Finds the active cluster for an operation that requires a cluster name and does not fall back to the `default`
+/// cluster.
 fn required<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster, ApiError> {
     match reference.filter(|text| !text.is_empty()) {
         Some(reference) => name::active_cluster(Some(reference), view),
@@ -136,7 +138,8 @@ fn required<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster,
     }
 }
 
-/// A new cluster has every setting: those that are not given are as the account has them.
+/// Returns the settings of a new cluster. If `containerInsights` is omitted, it takes its value from the caller's
+/// account settings.
 fn settings_of_new(
     given: &[pb::ClusterSetting],
     view: &State,
@@ -151,7 +154,7 @@ fn settings_of_new(
     settings(&[vec![default], given.to_vec()].concat())
 }
 
-/// Settings as they are kept: each at most once, the last one given.
+/// Validates cluster settings and removes duplicates. The last value given for a setting wins.
 fn settings(settings: &[pb::ClusterSetting]) -> Result<Vec<pb::ClusterSetting>, ApiError> {
     let mut kept: Vec<pb::ClusterSetting> = Vec::new();
     for setting in settings {
@@ -199,7 +202,7 @@ fn configuration(
     }
 }
 
-/// What was printed in sessions is kept in log groups, and there is no other service it could go to.
+/// Rejects the KMS and S3 options of an exec configuration. Session output can only be stored in log groups.
 fn kept_here(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> {
     let log = execute.log_configuration.as_ref();
     let refused = [
@@ -225,7 +228,8 @@ fn kept_here(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> 
     }
 }
 
-/// The namespace of services that name none, and the command that makes it where there is none of that name. An empty one is none.
+/// Resolves the cluster's default Service Connect namespace, for services that do not specify one. Also returns a
+/// command that creates the namespace if it does not exist. An empty name means no default.
 fn default_namespace(
     given: Option<&pb::ClusterServiceConnectDefaultsRequest>,
     view: &State,

@@ -1,4 +1,4 @@
-//! Container instances: what agents and operators may ask of them.
+//! Validates requests for container instances, from agents and from operators.
 
 use std::sync::Arc;
 
@@ -24,19 +24,19 @@ pub use register::{from_hello, place, register};
 mod attributes;
 pub mod register;
 
-/// What UpdateContainerInstancesState comes to.
+/// The result of validating UpdateContainerInstancesState.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StateUpdate {
-    /// The instances to set, in the order of the request.
+    /// The instances to update, in request order.
     pub ids: Vec<InstanceId>,
-    /// One for each that is not there.
+    /// A failure for each requested instance that is missing or INACTIVE.
     pub failures: Vec<pb::Failure>,
-    /// What to propose; nothing when no instance was found.
+    /// The command to propose. `None` if no instance was found.
     pub command: Option<Command>,
 }
 
-/// UpdateContainerInstancesState: the instances found, a failure for every other, and the command unless none was
-/// found.
+/// Validates UpdateContainerInstancesState. An instance that is missing or INACTIVE yields a failure entry instead of
+/// an error.
 pub fn update_state(
     request: &pb::UpdateContainerInstancesStateRequest,
     view: &State,
@@ -68,7 +68,7 @@ pub fn update_state(
     Ok(StateUpdate { ids, failures, command })
 }
 
-/// DeregisterContainerInstance. Whether tasks are in the way is seen when it is applied.
+/// Validates DeregisterContainerInstance. Whether running tasks prevent it is checked when the command is applied.
 pub fn deregister(request: &pb::DeregisterContainerInstanceRequest, view: &State) -> Accepted<InstanceId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let reference = request.container_instance.as_deref().filter(|text| !text.is_empty());
@@ -80,7 +80,7 @@ pub fn deregister(request: &pb::DeregisterContainerInstanceRequest, view: &State
     Ok((id, Command::DeregisterInstance { id, force: request.force() }))
 }
 
-/// DescribeContainerInstances.
+/// Serves DescribeContainerInstances.
 pub fn describe<'a>(
     request: &pb::DescribeContainerInstancesRequest,
     view: &'a State,
@@ -99,7 +99,7 @@ pub fn describe<'a>(
     Ok((found, failures))
 }
 
-/// ListContainerInstances: all but the INACTIVE ones, unless a status is asked for.
+/// Serves ListContainerInstances. Without a status filter, returns all instances that are not INACTIVE.
 pub fn list(request: &pb::ListContainerInstancesRequest, view: &State) -> Listed<InstanceId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
@@ -122,7 +122,8 @@ fn failure(view: &State, cluster: &ClusterName, id: InstanceId, reason: &str) ->
     crate::validate::failure(view.scope().container_instance(cluster, id), reason, None)
 }
 
-/// UpdateContainerAgent: agents are updated by whoever installs them, and never from here.
+/// Returns the error for UpdateContainerAgent, which always fails: operators update agents themselves, not through the
+/// API.
 pub fn no_update(request: &pb::UpdateContainerAgentRequest, view: &State) -> ApiError {
     let find = || {
         let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;

@@ -30,7 +30,7 @@ pub mod definition;
 pub mod deployment;
 mod revision;
 
-/// CreateDaemon. A retry with the same token and parameters changes nothing.
+/// Validates CreateDaemon. A retry with the same client token and parameters changes nothing.
 pub fn create(
     request: &pb::CreateDaemonRequest,
     view: &State,
@@ -89,7 +89,7 @@ pub fn create(
     Ok((key, Some(command(daemon::Command::Create(Box::new(own), daemon)))))
 }
 
-/// UpdateDaemon. It always starts a deployment, and omitted fields take their defaults.
+/// Validates UpdateDaemon, which always starts a deployment. Omitted fields take their defaults.
 pub fn update(
     request: &pb::UpdateDaemonRequest,
     view: &State,
@@ -115,13 +115,13 @@ pub fn update(
     Ok((own.key.clone(), command(daemon::Command::Update(Box::new(change), revision.settings))))
 }
 
-/// DeleteDaemon.
+/// Validates DeleteDaemon.
 pub fn delete(request: &pb::DeleteDaemonRequest, view: &State) -> Accepted<ServiceKey> {
     let key = active(request.daemon_arn.as_deref(), view)?.key.clone();
     Ok((key.clone(), command(daemon::Command::Delete(key))))
 }
 
-/// The service of the daemon with this ARN, which is ACTIVE or being deleted.
+/// Finds the service that backs the daemon with this ARN. The daemon may be ACTIVE or being deleted.
 pub fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {
     let arn = given("Daemon", arn)?;
     name::check_scope(arn, view)?;
@@ -129,7 +129,7 @@ pub fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiEr
     found.ok_or_else(|| ApiError::new(Exception::DaemonNotFound, "Daemon not found."))
 }
 
-/// ListDaemons.
+/// Serves ListDaemons.
 pub fn list<'a>(request: &pb::ListDaemonsRequest, view: &'a State) -> Listed<&'a Service> {
     let cluster = &name::active_cluster(request.cluster_arn.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;

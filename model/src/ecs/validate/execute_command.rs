@@ -1,4 +1,4 @@
-//! What may be done in the containers of a task, and when: commands, copies, connections.
+//! Validates requests to run commands in, copy files to and from, and connect to a task's containers.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -8,32 +8,30 @@ use crate::ecs::task::{ContainerStatus, Task};
 use crate::ecs::view::name;
 use crate::state::State;
 
-/// ECS's own text.
+/// The error message that ECS returns, verbatim.
 const NOT_ENABLED: &str = "The execute command failed because execute command was not enabled when the task was run or \
                            the execute command agent isn’t running. Wait and try again or run a new task with execute \
                            command enabled and try again.";
 
-/// A container of a task, and who runs it.
+/// The target of an exec session: a container, its task and the instance that runs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The task.
     pub task: TaskId,
-    /// Where it runs.
+    /// The container instance that runs the task.
     pub instance: InstanceId,
-    /// The container's name.
     pub container: String,
 }
 
-/// Whether the task has to have been run with `enableExecuteCommand`.
+/// Whether exec requires that the task was started with `enableExecuteCommand`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consent {
-    /// It has to.
+    /// The task must have `enableExecuteCommand` set.
     Needed,
-    /// An administrator insists.
+    /// An administrator has bypassed the `enableExecuteCommand` requirement.
     Overruled,
 }
 
-/// Where the command of a request is to run.
+/// Validates ExecuteCommand and returns the container in which to run the command.
 pub fn check(request: &pb::ExecuteCommandRequest, view: &State) -> Result<Place, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
     if request.command().trim().is_empty() {
@@ -45,7 +43,8 @@ pub fn check(request: &pb::ExecuteCommandRequest, view: &State) -> Result<Place,
     place(Some(cluster.as_str()), request.task(), request.container.as_deref(), Consent::Needed, view)
 }
 
-/// The container that is meant; the only one, when none is named.
+/// Finds the target container of an exec session and checks that it can be accessed. `container` may be omitted if the
+/// task has only one container.
 pub fn place(
     cluster: Option<&str>,
     task: &str,
@@ -82,7 +81,7 @@ pub fn place(
     Ok(Place { task: id, instance: task.instance, container: container.name().to_owned() })
 }
 
-/// The name of the container that a request means: the one that it names, or the task's only one.
+/// Returns the name of the container that a request targets: `named`, or the task's only container if `named` is empty.
 pub fn container<'a>(cluster: &str, task: &str, named: &'a str, view: &'a State) -> Option<&'a str> {
     if !named.is_empty() {
         return Some(named);
@@ -92,19 +91,20 @@ pub fn container<'a>(cluster: &str, task: &str, named: &'a str, view: &'a State)
     containers.first().filter(|_| containers.len() == 1).map(pb::ContainerDefinition::name)
 }
 
-/// Where what is printed in a session is to be kept.
+/// The log destination for the output of an exec session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transcript {
-    /// The log group.
+    /// The name of the log group.
     pub group: String,
-    /// What it is in, when that was said.
+    /// The log group's region, if the log configuration specifies one.
     pub region: Option<String>,
-    /// The cluster asks for it: without the group there is no session.
+    /// Whether the cluster's configuration requires this log group, so that the session fails if the group does not
+    /// exist.
     pub is_required: bool,
 }
 
-/// Where what is printed in a container is to be kept, as its cluster says: in a group of its own, or where the log of the container
-/// goes; nowhere if neither is said.
+/// Returns where to log the output of an exec session. Depending on the cluster's configuration, that is a dedicated
+/// log group or the container's `awslogs` group. Returns `None` if logging is off or no group is configured.
 pub fn transcript(place: &Place, view: &State) -> Option<Transcript> {
     let task = view.task(place.task)?;
     let configuration = view.cluster(&task.cluster).and_then(|cluster| cluster.spec.configuration.as_ref());
@@ -131,7 +131,7 @@ pub fn transcript(place: &Place, view: &State) -> Option<Transcript> {
     }
 }
 
-/// There is no such log group, and the cluster asks for it.
+/// Returns the error for an exec session whose cluster requires a log group that does not exist.
 pub fn no_transcript(group: &str) -> ApiError {
     ApiError::invalid(format!(
         "The execute command failed because the log group {group} of the cluster's executeCommandConfiguration does not \
@@ -139,7 +139,7 @@ pub fn no_transcript(group: &str) -> ApiError {
     ))
 }
 
-/// Whether a task was run with `enableExecuteCommand`.
+/// Returns whether a task was started with `enableExecuteCommand`.
 pub fn is_enabled(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|spec| spec.enable_execute_command())
 }

@@ -1,5 +1,5 @@
-//! Express services: an image and a port, and what brings requests there comes with them. What is made is an ordinary service, behind a gateway, that
-//! scales.
+//! Validates requests for Express services. The user supplies an image and a port, and gets an ordinary service with
+//! auto scaling, behind a gateway that routes requests to it.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -24,17 +24,17 @@ mod scaling;
 
 use definition::Tasks;
 
-/// Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
+/// The default health check path. Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
 const HEALTH_CHECK_PATH: &str = "/ping";
-/// How long an application may take to start, unless the request sets it. Three tasks that never start trip the circuit
+/// The default health check grace period. With this value, three tasks that never become healthy trip the circuit
 /// breaker within the ten minutes that clients wait by default.
 const GRACE_PERIOD_SECONDS: i32 = 120;
-/// The gateway of clusters that have no other.
+/// The name of the gateway that Express services share in clusters that have no other gateway.
 const SHARED: &str = "express";
-/// Where a gateway listens whose usual port somebody else has.
+/// The fallback ports for the shared gateway, if its default port is in use.
 const OTHER_PORTS: std::ops::Range<i32> = 8_080..8_090;
 
-/// CreateExpressGatewayService.
+/// Validates CreateExpressGatewayService.
 pub fn create(
     request: &pb::CreateExpressGatewayServiceRequest,
     view: &State,
@@ -69,7 +69,7 @@ pub fn create(
         network_configuration: Some(network(request.network_configuration.as_ref(), view)),
         gateway_connectors: vec![connector(&found, path)?],
         deployment_configuration: Some(pb::DeploymentConfiguration {
-            // A version that does not start never takes the place of one that does.
+            // Roll back automatically, so that a revision that fails to start never replaces a working one.
             deployment_circuit_breaker: Some(pb::DeploymentCircuitBreaker {
                 enable: Some(true),
                 rollback: Some(true),
@@ -110,7 +110,8 @@ fn connector(definition: &TaskDefinition, path: String) -> Result<pb::GatewayCon
     })
 }
 
-/// The network of a service: what is given, or every zone that has an instance.
+/// Builds the service's network configuration. If the request gives no subnets, uses one for every zone that has an
+/// instance.
 fn network(
     given: Option<&pb::ExpressGatewayServiceNetworkConfiguration>,
     view: &State,
@@ -118,7 +119,7 @@ fn network(
     let given = given.cloned().unwrap_or_default();
     let mut subnets = if given.subnets.is_empty() { gateway::every_subnet(view) } else { given.subnets };
     if subnets.is_empty() {
-        // It says nothing of zones: there is none yet.
+        // No instance is registered yet, so use a placeholder subnet that implies no availability zone.
         subnets.push(subnet::id("subnet", ""));
     }
     let own = pb::AwsVpcConfiguration {
@@ -129,7 +130,7 @@ fn network(
     pb::NetworkConfiguration { awsvpc_configuration: Some(own) }
 }
 
-/// A cluster without a gateway gets the one that Express services share, which is made for the first of them.
+/// If the cluster has no gateway, associates it with the shared Express gateway, which is created on first use.
 fn shared(
     cluster: &ClusterName,
     role: &str,
@@ -167,7 +168,7 @@ fn shared(
     draft.decide(&associate, admission, |request, view, _| gateway::associate(request, view)).map(drop)
 }
 
-/// UpdateExpressGatewayService. What is not given stays.
+/// Validates UpdateExpressGatewayService. Omitted fields keep their values.
 pub fn update(
     request: &pb::UpdateExpressGatewayServiceRequest,
     view: &State,
@@ -218,7 +219,7 @@ pub fn update(
     Ok((key, command))
 }
 
-/// DeleteExpressGatewayService. What was made for it goes with its last task.
+/// Validates DeleteExpressGatewayService. The service's gateway resources are removed once its last task has stopped.
 pub fn delete(
     request: &pb::DeleteExpressGatewayServiceRequest,
     view: &State,
@@ -244,7 +245,7 @@ pub fn delete(
     Ok((key, command))
 }
 
-/// The Express service of an ARN.
+/// Finds an Express service by ARN.
 fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<(&'a Service, &'a Express), ApiError> {
     let arn = given("Service", arn)?;
     name::check_scope(arn, view)?;
@@ -253,7 +254,7 @@ fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<(&'a Service, &'a Expr
     found.ok_or_else(ApiError::service_not_found)
 }
 
-/// DescribeExpressGatewayService.
+/// Serves DescribeExpressGatewayService.
 pub fn describe(
     request: &pb::DescribeExpressGatewayServiceRequest,
     view: &State,
@@ -273,7 +274,7 @@ pub fn describe(
     Ok(shown)
 }
 
-/// An Express service with all that is in force.
+/// Renders an Express service with all its active configurations.
 pub fn shown(key: &ServiceKey, view: &State) -> Result<pb::EcsExpressGatewayService, ApiError> {
     let (service, express) = find(Some(&view.scope().service(key)), view)?;
     let current = service.records.current().map(|one| view.scope().service_deployment(key, one.id));
@@ -303,7 +304,7 @@ pub fn shown(key: &ServiceKey, view: &State) -> Result<pb::EcsExpressGatewayServ
     })
 }
 
-/// An Express service with what it is on its way to.
+/// Renders an Express service with the target configuration of its latest deployment, for the response to an update.
 pub fn updated(key: &ServiceKey, view: &State) -> Result<pb::UpdatedExpressGatewayService, ApiError> {
     let shown = shown(key, view)?;
     Ok(pb::UpdatedExpressGatewayService {

@@ -1,4 +1,4 @@
-//! Gateways: what may be asked of them. In the files beside is what they make.
+//! Validates requests for gateways. The submodules create a gateway's load balancer and routes, and render responses.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -25,12 +25,12 @@ pub(super) mod route;
 
 pub use render::{connections, connectors, describe, describe_resources, describe_route};
 
-/// Names of one ListGateways. Source: ECS API, `ListGateways.names`.
+/// The maximum number of names in a ListGateways request. Source: ECS API, `ListGateways.names`.
 const NAMES: usize = 10;
 const TLS_PORT: i32 = 443;
 const PLAIN_PORT: i32 = 80;
 
-/// CreateGateway: its name. The same call with the same token again changes nothing.
+/// Validates CreateGateway and returns the gateway's name. A retry with the same client token changes nothing.
 pub fn create(
     request: &pb::CreateGatewayRequest,
     view: &State,
@@ -52,7 +52,7 @@ pub fn create(
     Ok((name, Some(put(gateway))))
 }
 
-/// The gateway that a request describes, whether there is one of its name or not.
+/// Builds the gateway that a request describes, without checking whether its name is taken.
 pub(super) fn new(
     request: &pb::CreateGatewayRequest,
     view: &State,
@@ -91,7 +91,8 @@ pub(super) fn new(
     })
 }
 
-/// A configuration with its defaults. Clients speak TLS wherever there is a certificate for them, unless it was said otherwise.
+/// Validates a gateway's load balancer configuration and fills in defaults. The protocol defaults to HTTPS if the port
+/// is 443 or a certificate is available.
 fn configuration(
     given: pb::HostSharedAlbConfiguration,
     view: &State,
@@ -133,7 +134,8 @@ fn configuration(
     })
 }
 
-/// Refuses what its first service would find out: makes all that this needs, and forgets it.
+/// Rejects a gateway configuration that would otherwise fail only when its first service is created. Does a dry run
+/// that creates the load balancer and listener on a draft, which is then discarded.
 fn try_out(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(), ApiError> {
     let (mut draft, mut admission) = (Draft::new(view, admission), admission.clone());
     draft.add(put(gateway.clone()))?;
@@ -145,7 +147,7 @@ fn try_out(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(),
     .map(drop)
 }
 
-/// UpdateGateway: its name. What is not given stays.
+/// Validates UpdateGateway and returns the gateway's name. Omitted fields keep their values.
 pub fn update(
     request: &pb::UpdateGatewayRequest,
     view: &State,
@@ -183,7 +185,7 @@ pub fn update(
     Ok((name, draft.finish()))
 }
 
-/// DeleteGateway.
+/// Validates DeleteGateway.
 pub fn delete(request: &pb::DeleteGatewayRequest, view: &State) -> Accepted<Gateway> {
     let gateway = find(request.gateway.as_deref(), view)?;
     if gateway.spec.deletion_protection() {
@@ -198,10 +200,10 @@ pub fn delete(request: &pb::DeleteGatewayRequest, view: &State) -> Accepted<Gate
     Ok((gateway.clone(), Command::Gateway(Change::Delete(gateway.name.clone()))))
 }
 
-/// A gateway, a cluster, and how they belong together.
+/// A gateway ARN, a cluster ARN and the status of their association.
 pub type Pair = (String, String, pb::GatewayClusterAssociationStatus);
 
-/// AssociateGatewayWithCluster.
+/// Validates AssociateGatewayWithCluster.
 pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State) -> Decided<Pair> {
     let cluster = cluster(request.cluster.as_deref(), view)?;
     let gateway = find(request.gateway.as_deref(), view)?;
@@ -220,7 +222,7 @@ pub fn associate(request: &pb::AssociateGatewayWithClusterRequest, view: &State)
     Ok((pair, Some(put(next))))
 }
 
-/// DisassociateGatewayFromCluster. Services that use it go on until they are updated.
+/// Validates DisassociateGatewayFromCluster. Services that use the gateway continue to do so until they are updated.
 pub fn disassociate(request: &pb::DisassociateGatewayFromClusterRequest, view: &State) -> Accepted<Pair> {
     let cluster = cluster(request.cluster.as_deref(), view)?;
     let gateway = find(request.gateway.as_deref(), view)?;
@@ -255,7 +257,7 @@ fn cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster, 
     name::active_cluster(Some(given("Cluster", reference)?), view)
 }
 
-/// ListGateways.
+/// Serves ListGateways.
 pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> Listed<pb::GatewaySummary> {
     let wanted = enums::members::<pb::GatewayStatus>("status", &request.status)?;
     if request.names.len() > NAMES {
@@ -275,7 +277,7 @@ pub fn list(request: &pb::ListGatewaysRequest, view: &State) -> Listed<pb::Gatew
     Ok(bounds.cut(all.map(summary), Order::Ascending, |one| one.name().to_owned()))
 }
 
-/// ListGatewayRoutes.
+/// Serves ListGatewayRoutes.
 pub fn list_routes(
     request: &pb::ListGatewayRoutesRequest,
     view: &State,
@@ -308,7 +310,7 @@ pub fn list_routes(
     Ok(bounds.cut(found, Order::Ascending, |one| one.gateway_route_arn().to_owned()))
 }
 
-/// ListGatewayClusterAssociations.
+/// Serves ListGatewayClusterAssociations.
 pub fn list_associations(
     request: &pb::ListGatewayClusterAssociationsRequest,
     view: &State,
@@ -336,7 +338,7 @@ pub fn list_associations(
     Ok(bounds.cut(summary, Order::Ascending, key))
 }
 
-/// The gateway that a name or an ARN means.
+/// Finds a gateway by name or ARN.
 pub fn find<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Gateway, ApiError> {
     let reference = given("Gateway", reference)?;
     name::check_scope(reference, view)?;
@@ -352,7 +354,7 @@ pub(super) fn put(gateway: Gateway) -> Command {
     Command::Gateway(Change::Put(Box::new(gateway)))
 }
 
-/// The subnets of a network that nobody described: every zone that has an instance.
+/// Returns the default subnets for a request that specifies none: one for every zone that has an instance.
 pub(super) fn every_subnet(view: &State) -> Vec<String> {
     let zones = view.instances().map(|instance| instance.zone().to_owned());
     let zones: std::collections::BTreeSet<String> = zones.collect();

@@ -1,4 +1,5 @@
-//! Launch types and networks: what a task definition goes together with. RunTask and StartTask ask the same.
+//! Checks that a launch type and network configuration are compatible with a task definition. RunTask, StartTask and
+//! services share these checks.
 
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
@@ -17,37 +18,40 @@ use crate::ecs::view::fargate;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// Source: ECS API, `AwsVpcConfiguration`.
+/// The maximum number of subnets. Source: ECS API, `AwsVpcConfiguration`.
 const SUBNETS: usize = 16;
 const SECURITY_GROUPS: usize = 5;
-/// Those that AWS still takes. Source: ECS developer guide, "Fargate platform versions for Linux".
+/// The Fargate platform versions that AWS still accepts. Source: ECS developer guide, "Fargate platform versions for
+/// Linux".
 const PLATFORM_VERSIONS: [&str; 3] = [fargate::LATEST, fargate::NEWEST_VERSION, OLD_VERSION];
 const OLD_VERSION: &str = "1.3.0";
 
-/// How tasks are to be launched, as far as it was said.
+/// The launch settings in a request, before validation and defaults.
 pub(super) struct Launch<'a> {
     pub(super) launch_type: Option<i32>,
     pub(super) strategy: &'a [pb::CapacityProviderStrategyItem],
     pub(super) platform_version: Option<&'a str>,
     pub(super) network: Option<&'a pb::NetworkConfiguration>,
-    /// Whose default strategy holds when nothing else was said.
+    /// The cluster, whose default capacity provider strategy applies if the request has neither a launch type nor a
+    /// strategy.
     pub(super) cluster: &'a Cluster,
 }
 
-/// How they are launched.
+/// The validated launch settings, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Launched {
     pub(super) launch_type: pb::LaunchType,
-    /// Of FARGATE, as it was asked for.
+    /// The Fargate platform version as requested, `LATEST` by default. `None` for other launch types.
     pub(super) platform_version: Option<String>,
-    /// How they are divided between providers; empty when a launch type says it.
+    /// How tasks are divided between capacity providers. Empty if a launch type is used instead.
     pub(super) strategy: Vec<pb::CapacityProviderStrategyItem>,
 }
 
 // === impl Launch ===
 
 impl Launch<'_> {
-    /// Refuses what this definition cannot be launched with, and what no instance here can run.
+    /// Validates the launch settings. Rejects those that are incompatible with `definition`, and features that no Berth
+    /// host supports.
     pub(super) fn check(&self, definition: &TaskDefinition, view: &State) -> Result<Launched, ApiError> {
         let asked = member("launchType", self.launch_type)?;
         let strategy = self.strategy(asked, definition, view)?;
@@ -66,7 +70,7 @@ impl Launch<'_> {
                     "To use managed instances, specify a capacityProviderStrategy and omit the launchType.";
                 return Err(ApiError::invalid(message));
             }
-            // EXTERNAL is ECS's word for tasks on one's own hosts, which all of these are.
+            // EXTERNAL is ECS's launch type for self-managed hosts, which all Berth hosts are.
             pb::LaunchType::Ec2 | pb::LaunchType::External | pb::LaunchType::ManagedInstances => {
                 if given.is_some() {
                     let message = "The platform version must be null when specifying an EC2 launch type.";
@@ -86,7 +90,8 @@ impl Launch<'_> {
         Ok(Launched { launch_type, platform_version, strategy })
     }
 
-    /// The strategy that applies, with its defaults; none when there is a launch type.
+    /// Returns the capacity provider strategy that applies, with defaults filled in. It is empty if the request has a
+    /// launch type.
     fn strategy(
         &self,
         asked: Option<pb::LaunchType>,
@@ -99,7 +104,8 @@ impl Launch<'_> {
         if !self.strategy.is_empty() {
             return strategy::of_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
-        // The default must not strand tasks that run without it. Earlier versions stored defaults whose providers have no hosts.
+        // Skip the cluster's default strategy if it would leave tasks unplaceable that could run without it. Earlier
+        // versions stored default strategies whose providers have no hosts.
         let default = &self.cluster.spec.default_capacity_provider_strategy;
         let applies = asked.is_none()
             && if is_custom(default) {
@@ -118,12 +124,12 @@ impl Launched {
         self.launch_type == pb::LaunchType::Fargate
     }
 
-    /// The launch type of a service; with a strategy it has none.
+    /// Returns the `launchType` that a service shows, or `None` if it uses a capacity provider strategy.
     pub(super) fn shown_launch_type(&self) -> Option<i32> {
         self.strategy.is_empty().then_some(self.launch_type.into())
     }
 
-    /// What a task shows of it; nothing for most.
+    /// Returns the launch-related fields that a task echoes. They are empty for the default EC2 launch type.
     pub(super) fn shown(&self, definition: &pb::TaskDefinition) -> pb::Task {
         match (self.launch_type, &self.platform_version) {
             (pb::LaunchType::Fargate, version) => {
@@ -135,7 +141,7 @@ impl Launched {
     }
 }
 
-/// The refusal of two ways to say where tasks run.
+/// Returns the error for a request that has both a launch type and a capacity provider strategy.
 fn launch_type_and_strategy() -> ApiError {
     let what = "Specifying both a launch type and capacity provider strategy is not supported";
     ApiError::invalid(format!("{what}. Remove one and try again."))
@@ -161,7 +167,8 @@ fn platform_version<'a>(
     }
 }
 
-/// What of a definition the old version does not have. Source: ECS developer guide, "Fargate platform versions for Linux".
+/// Returns the first feature in `definition` that Fargate platform version 1.3.0 does not support. Source: ECS
+/// developer guide, "Fargate platform versions for Linux".
 fn newer_than_old(definition: &pb::TaskDefinition) -> Option<&'static str> {
     let has_files = definition.volumes.iter().any(|volume| volume.efs_volume_configuration.is_some());
     let mut containers = definition.container_definitions.iter();
@@ -175,7 +182,8 @@ fn newer_than_old(definition: &pb::TaskDefinition) -> Option<&'static str> {
     .find_map(|(is_asked, what)| is_asked.then_some(what))
 }
 
-/// Reads what a request asks of the placer. On capacity that callers do not see they have nothing to ask.
+/// Parses a request's placement constraints and strategies, and adds a constraint for its subnets. Fargate requests may
+/// not have any, because Fargate hides its hosts from callers.
 pub(super) fn rules(
     is_fargate: bool,
     constraints: &[pb::PlacementConstraint],
@@ -207,7 +215,7 @@ fn asked(
     }
 }
 
-/// A network as ECS echoes it.
+/// Returns a network configuration as ECS echoes it, with `assignPublicIp` defaulting to DISABLED.
 pub(super) fn echo(network: Option<&pb::NetworkConfiguration>) -> Option<pb::NetworkConfiguration> {
     let mut network = network.cloned();
     if let Some(own) = network.as_mut().and_then(|network| network.awsvpc_configuration.as_mut()) {
@@ -216,8 +224,8 @@ pub(super) fn echo(network: Option<&pb::NetworkConfiguration>) -> Option<pb::Net
     network
 }
 
-/// Every definition can be launched on one's own hosts, which is why the `compatibilities` of each list that; with another
-/// launch type those that could be registered for it.
+/// Checks that a task definition supports a launch type. Every definition supports EC2 and EXTERNAL. Any other launch
+/// type must be listed in its `compatibilities`.
 fn check_compatible(launch_type: pb::LaunchType, definition: &TaskDefinition) -> Result<(), ApiError> {
     let name = launch_type.aws_name();
     let mut compatible = definition.definition.compatibilities();
@@ -228,7 +236,7 @@ fn check_compatible(launch_type: pb::LaunchType, definition: &TaskDefinition) ->
     Err(ApiError::invalid(format!("Task definition does not support launch_type {name}.")))
 }
 
-/// How many GPUs a requirement asks for.
+/// Returns the number of GPUs in a resource requirement. Other resource types are rejected.
 pub(super) fn gpus(requirement: &pb::ResourceRequirement) -> Result<u32, ApiError> {
     let kind = requirement.r#type();
     if kind != pb::ResourceType::Gpu {
@@ -262,7 +270,8 @@ fn check_network(
 
 fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) -> Result<(), ApiError> {
     member::<pb::AssignPublicIp>("assignPublicIp", given.assign_public_ip)?;
-    // With FARGATE nearly everybody asks for one, to reach the world. Tasks do that here without.
+    // Most Fargate requests enable a public IP to reach the internet, so accept it for Fargate. Berth tasks have
+    // outbound access without one.
     if given.assign_public_ip() == pb::AssignPublicIp::Enabled && launch_type != pb::LaunchType::Fargate {
         return Err(ApiError::invalid("Assign public IP is not supported for this launch type."));
     }
@@ -278,14 +287,15 @@ fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) ->
     Ok(())
 }
 
-/// What registers fine, is no matter of attributes, and would not be honoured by any instance.
+/// Rejects task definition features that are accepted at registration and not covered by required attributes, but that
+/// no instance would honour.
 fn check_runnable(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let requirements = definition.container_definitions.iter().flat_map(|one| &one.resource_requirements);
     requirements.map(gpus).try_fold(0, |_, count| count.map(|_| 0))?;
     let trusted = definition.trusted_execution_configuration.as_ref();
     match trusted.map(|trusted| trusted.isolation_mode()) {
         None | Some(pb::IsolationMode::Unspecified | pb::IsolationMode::Shared) => {}
-        // Who asks for a sandbox is not to run without one.
+        // A task that requests a sandbox must not silently run without one.
         Some(mode) => return Err(unsupported(&format!("The isolationMode {}", mode.aws_name()))),
     }
     let system = definition.runtime_platform.map(|platform| platform.operating_system_family());

@@ -1,4 +1,4 @@
-//! What agents report, parsed: unknown words are errors, never panics.
+//! Parses task reports from agents. Unknown values cause errors, never panics.
 
 use core::net::Ipv4Addr;
 use std::sync::Arc;
@@ -14,17 +14,16 @@ use crate::ecs::task::{
     ContainerObservation, ContainerStatus, Health, Observed, PortBinding, Stop, StopCode, TaskStatus,
 };
 
-/// A report that makes no sense; the session drops it and says so in its log.
+/// The error for an invalid task report. The agent session logs it and drops the report.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("report of task {task:?}: {problem}")]
 pub struct Malformed {
-    /// The task, as the report names it.
+    /// The task id, as it appears in the report.
     pub task: String,
-    /// What is wrong.
     pub problem: String,
 }
 
-/// The report of one task.
+/// Parses an agent's report of one task.
 pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, Malformed> {
     let malformed = |problem: String| Malformed { task: report.task_id.clone(), problem };
     let task = report.task_id.parse().map_err(|_| malformed("its id is invalid".into()))?;
@@ -57,7 +56,8 @@ fn address(report: &agent::TaskReport) -> Result<Option<Ipv4Addr>, String> {
     text.map(|text| text.parse().map_err(|_| format!("{text:?} is not a valid address"))).transpose()
 }
 
-/// Why it stopped. It was seen when the task began to stop or, failing that, when it was over.
+/// Parses the reported stop reason. Its time is when the task began to stop or, if that is missing, when it finished
+/// stopping.
 fn stop(report: &agent::TaskReport) -> Result<Option<Stop>, String> {
     let Some(number) = report.stop_code else { return Ok(None) };
     let code = pb::TaskStopCode::try_from(number).map_err(|_| format!("unknown stop code {number}"))?;
@@ -98,7 +98,7 @@ fn container(report: &agent::ContainerReport) -> Result<ContainerObservation, St
     })
 }
 
-/// What is more than the bounds allow is cut, the oldest lines first.
+/// Returns a container's last log lines, with long lines truncated and the oldest lines dropped to fit the limits.
 fn last_log_lines(report: &agent::ContainerReport) -> Vec<String> {
     let cut = |line: &String| {
         let mut line = line.clone();
@@ -126,7 +126,7 @@ fn binding(container: &str, binding: &pb::NetworkBinding) -> Result<PortBinding,
     })
 }
 
-/// The first port in the container, the first on the host, and how many follow.
+/// Returns a binding's first container port, its first host port, and the number of further ports in the range.
 fn ports(container: &str, binding: &pb::NetworkBinding) -> Result<(u16, u16, u16), String> {
     let port = |port: i32| {
         u16::try_from(port)

@@ -1,7 +1,7 @@
-//! Services: what may be asked of them.
+//! Validates requests for ECS services.
 //!
-//! What a service cannot be given yet (load balancers, service discovery, …) is refused, never left
-//! out without a word: a service that quietly lacks half of what it was asked for is worse than none.
+//! Unsupported features are rejected, never silently ignored: a service that lacks part of its requested configuration
+//! is worse than an error.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,19 +35,19 @@ mod strategy;
 mod unsupported;
 pub mod update;
 
-/// Entries of a page of ListServices when the request does not say. Source: ECS API.
+/// The default page size of ListServices. Source: ECS API.
 const LIST_RESULTS: usize = 10;
 
-/// DeleteService. Deleting what is DRAINING or INACTIVE already is admitted and changes nothing.
+/// Validates DeleteService. Deleting a service that is already DRAINING or INACTIVE succeeds and changes nothing.
 pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<ServiceKey> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
-    // Nobody can scale a DAEMON service to zero.
+    // A DAEMON service cannot be scaled to zero, so it can be deleted without `force`.
     let is_wanted =
         service.status == ServiceStatus::Active && service.desired_count > 0 && !service.is_daemon();
     if is_wanted && !request.force() {
         return Err(ApiError::invalid("The service cannot be stopped while it is scaled above 0."));
     }
-    // The names by which others reached it go with it.
+    // Also delete the service discovery names that the service owns.
     let own = view.discovery().names().filter(|name| name.owner.as_ref() == Some(&service.key));
     let names =
         own.map(|name| servicediscovery::validate::command(Change::DeleteName(name.id.clone()), None));
@@ -55,7 +55,7 @@ pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<Serv
     Ok((service.key.clone(), command))
 }
 
-/// DescribeServices.
+/// Serves DescribeServices.
 pub fn describe<'a>(request: &pb::DescribeServicesRequest, view: &'a State) -> Found<'a, Arc<Service>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     enums::members::<pb::ServiceField>("include", &request.include)?;
@@ -75,7 +75,7 @@ pub fn describe<'a>(request: &pb::DescribeServicesRequest, view: &'a State) -> F
     Ok((found, failures))
 }
 
-/// ListServices: the ACTIVE ones.
+/// Serves ListServices, which returns only ACTIVE services.
 pub fn list(request: &pb::ListServicesRequest, view: &State) -> Listed<ServiceKey> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let launch_type = enums::member::<pb::LaunchType>("launchType", request.launch_type)?;
@@ -98,7 +98,7 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> Listed<ServiceKe
     Ok(bounds.take(keys, |key| key.name.to_string()))
 }
 
-/// The service that a call is about, whatever its status.
+/// Finds the service that a request names, regardless of its status.
 pub(crate) fn find<'a>(
     cluster: Option<&str>,
     service: Option<&str>,
@@ -110,7 +110,7 @@ pub(crate) fn find<'a>(
     view.service(&name::service(reference, cluster, view)?).ok_or_else(ApiError::service_not_found)
 }
 
-/// ListServicesByNamespace: the ACTIVE ones of all clusters that take part in it.
+/// Serves ListServicesByNamespace: returns the ACTIVE services of all clusters that use the namespace.
 pub fn list_by_namespace(request: &pb::ListServicesByNamespaceRequest, view: &State) -> Listed<ServiceKey> {
     if request.namespace().is_empty() {
         return Err(ApiError::invalid("Namespace can not be blank."));

@@ -1,4 +1,4 @@
-//! Service deployments and service revisions: what may be asked of them.
+//! Validates requests for service deployments and service revisions.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -27,21 +27,20 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed, check_names, failure, unsupported};
 
-/// Entries of a page of ListServiceDeployments when the request does not say. Source: ECS API.
+/// The default page size of ListServiceDeployments. Source: ECS API.
 const LIST_RESULTS: usize = 20;
 
-/// ARNs that one Describe has; a longer list is refused. Source: ECS API.
+/// The maximum number of ARNs in one Describe request. Source: ECS API.
 const ARNS_PER_DESCRIBE: usize = 20;
 
-/// A part of a service that was found by its ARN.
+/// A deployment or revision that was found by its ARN, together with its service.
 pub struct Part<'a, T> {
-    /// The service.
     pub service: &'a Service,
-    /// What was found.
+    /// The deployment or revision.
     pub part: &'a T,
 }
 
-/// ListServiceDeployments: newest first.
+/// Serves ListServiceDeployments, newest first.
 pub fn list(
     request: &pb::ListServiceDeploymentsRequest,
     view: &State,
@@ -59,7 +58,7 @@ pub fn list(
             && after.is_none_or(|after| deployment.created_at > after)
     };
     let entries = service.records.deployments.iter().map(|deployment| &**deployment).filter(matches);
-    // Of those of one moment the later one is the newer one.
+    // Break ties in the creation time by list position: a later entry is newer.
     let entries = entries.enumerate().map(|(place, one)| (one.created_at, place, one.id));
     let key = |(at, place, _): &(Timestamp, usize, _)| format!("{:020}{place:06}", at.unix_ms());
     let page = bounds.cut(entries, Order::Descending, key);
@@ -67,7 +66,7 @@ pub fn list(
     Ok(page::Page { items, next_token: page.next_token })
 }
 
-/// DescribeServiceDeployments.
+/// Serves DescribeServiceDeployments.
 pub fn describe<'a>(
     request: &pb::DescribeServiceDeploymentsRequest,
     view: &'a State,
@@ -85,7 +84,7 @@ pub fn describe<'a>(
     Ok((found, failures))
 }
 
-/// DescribeServiceRevisions.
+/// Serves DescribeServiceRevisions.
 pub fn describe_revisions<'a>(
     request: &pb::DescribeServiceRevisionsRequest,
     view: &'a State,
@@ -104,7 +103,7 @@ pub fn describe_revisions<'a>(
     Ok((found, failures))
 }
 
-/// StopServiceDeployment. The answer is about the service deployment.
+/// Validates StopServiceDeployment. Returns the service and deployment id for the response.
 pub fn stop(
     request: &pb::StopServiceDeploymentRequest,
     view: &State,
@@ -133,7 +132,7 @@ pub fn stop(
     Ok(((key.clone(), id), Command::StopServiceDeployment(StopServiceDeployment { key, id, kind })))
 }
 
-/// ContinueServiceDeployment. The answer is about the service deployment.
+/// Validates ContinueServiceDeployment. Returns the service and deployment id for the response.
 pub fn go_on(
     request: &pb::ContinueServiceDeploymentRequest,
     view: &State,
@@ -159,8 +158,8 @@ pub fn go_on(
     Ok(((key, id), Command::ContinueServiceDeployment(command)))
 }
 
-/// RollBackService: a revision by its ARN or number; without one the last that worked before the present one,
-/// or the one before when none was given the time to.
+/// Validates RollBackService. `revision` is an ARN or a number. It defaults to the last successful revision other than
+/// the current one or, if none has succeeded, to the previous revision.
 pub fn roll_back(
     cluster: Option<&str>,
     service: Option<&str>,
@@ -202,7 +201,8 @@ pub fn roll_back(
     let mut spec = reverted(&service.spec, &revision.spec).to_owned_message();
     service.restore_pairs(&mut spec.load_balancers);
     if service.settings.shifting.is_some() && spec.load_balancers != revision.spec.load_balancers {
-        // The revision is older than the strategy, which needs both target groups.
+        // The revision predates the traffic-shifting strategy, which needs both target groups, so deploy an amended
+        // copy of it.
         let (id, task_definition) = (admission.ids.deployment(), revision.task_definition.clone());
         let update = ServiceUpdate {
             key: key.clone(),
@@ -226,7 +226,7 @@ pub fn roll_back(
     Ok(((key, record.id), Command::RollBackService(Box::new(command))))
 }
 
-/// The revision that RollBackService returns to.
+/// Returns the service revision that RollBackService rolls back to.
 pub fn roll_back_target<'a>(
     service: &'a Service,
     revision: Option<&str>,
@@ -247,7 +247,7 @@ pub fn roll_back_target<'a>(
     })
 }
 
-/// The spelling of a status in the API.
+/// Converts a service deployment status to the API's enum.
 pub fn status(status: ServiceDeploymentStatus) -> pb::ServiceDeploymentStatus {
     match status {
         ServiceDeploymentStatus::Pending => pb::ServiceDeploymentStatus::Pending,
@@ -287,7 +287,7 @@ fn known<'a>(
     })
 }
 
-/// The service and the last part of the ARN of one of its parts.
+/// Splits the ARN of a service deployment or revision into the service's key and the trailing id.
 pub fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, &'a str), ApiError> {
     let malformed = || ApiError::invalid(format!("Invalid identifier: {arn:?} is not the ARN of a {kind}."));
     if !arn.starts_with("arn:") {

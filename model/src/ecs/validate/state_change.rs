@@ -1,7 +1,7 @@
-//! What agents of ECS ask and report.
+//! Validates the API calls that Amazon's ECS agent makes.
 //!
-//! Berth's agents report through their sessions, which alone write what was observed. A report that comes here is
-//! acknowledged when it says what is known already, and refused when it would change something.
+//! Berth's agents report through their sessions, which are the only writers of observed state. A report that arrives
+//! through these calls is acknowledged if it matches the observed state, and rejected if it would change it.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -12,10 +12,10 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// ECS's own word.
+/// The `acknowledgment` value that ECS returns.
 pub const ACKNOWLEDGMENT: &str = "ACCEPT";
 
-/// DiscoverPollEndpoint: an instance that is named must be there.
+/// Validates DiscoverPollEndpoint. If the request names a container instance, that instance must exist.
 pub fn discover(request: &pb::DiscoverPollEndpointRequest, view: &State) -> Result<(), ApiError> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let Some(reference) = request.container_instance.as_deref().filter(|text| !text.is_empty()) else {
@@ -28,7 +28,7 @@ pub fn discover(request: &pb::DiscoverPollEndpointRequest, view: &State) -> Resu
     }
 }
 
-/// SubmitTaskStateChange.
+/// Validates SubmitTaskStateChange.
 pub fn task(request: &pb::SubmitTaskStateChangeRequest, view: &State) -> Result<(), ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
     let task = known(request.task(), &cluster, view)?;
@@ -43,7 +43,7 @@ pub fn task(request: &pb::SubmitTaskStateChangeRequest, view: &State) -> Result<
     no_attachments(&request.attachments)
 }
 
-/// SubmitContainerStateChange.
+/// Validates SubmitContainerStateChange.
 pub fn container(request: &pb::SubmitContainerStateChangeRequest, view: &State) -> Result<(), ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?.name.clone();
     let task = known(request.task(), &cluster, view)?;
@@ -53,7 +53,7 @@ pub fn container(request: &pb::SubmitContainerStateChangeRequest, view: &State) 
     Err(news())
 }
 
-/// SubmitAttachmentStateChanges.
+/// Validates SubmitAttachmentStateChanges.
 pub fn attachments(request: &pb::SubmitAttachmentStateChangesRequest, view: &State) -> Result<(), ApiError> {
     name::active_cluster(request.cluster.as_deref(), view)?;
     if request.attachments.is_empty() {

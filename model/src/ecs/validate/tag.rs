@@ -1,4 +1,4 @@
-//! Tags of resources that exist: what may be asked of them.
+//! Validates requests for the tags of existing ECS resources.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -12,10 +12,10 @@ use crate::ecs::view::{daemon, name};
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// Characters of a tag's key. Source: ECS API, `UntagResource.tagKeys`.
+/// The maximum length of a tag key, in characters. Source: ECS API, `UntagResource.tagKeys`.
 const KEY_LENGTH: usize = 128;
 
-/// TagResource. A tag with the key of one that is there takes its place.
+/// Validates TagResource. A new tag replaces an existing tag with the same key.
 pub fn put(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     let resource = resource(request.resource_arn(), view)?;
     if request.tags.is_empty() {
@@ -25,7 +25,7 @@ pub fn put(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     Ok(((), Command::TagResource(Tagging { resource, put, remove: Vec::new() })))
 }
 
-/// UntagResource. A key that no tag has is no mistake.
+/// Validates UntagResource. Keys that match no tag are ignored.
 pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
     let resource = resource(request.resource_arn(), view)?;
     let keys = &request.tag_keys;
@@ -43,7 +43,7 @@ pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> 
     Ok(((), Command::TagResource(Tagging { resource, put: Vec::new(), remove: keys.clone() })))
 }
 
-/// ListTagsForResource.
+/// Serves ListTagsForResource.
 pub fn list(request: &pb::ListTagsForResourceRequest, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let rendered = |tags: &[Tag]| tag::render(tags);
     Ok(match resource(request.resource_arn(), view)? {
@@ -60,7 +60,7 @@ pub fn list(request: &pb::ListTagsForResourceRequest, view: &State) -> Result<Ve
     .unwrap_or_default())
 }
 
-/// The resource of an ARN, which must be there.
+/// Resolves an ARN to a taggable resource. Returns an error if the resource does not exist.
 fn resource(arn: &str, view: &State) -> Result<Taggable, ApiError> {
     if arn.is_empty() {
         return Err(ApiError::invalid("resourceArn can not be blank."));
@@ -81,7 +81,7 @@ fn resource(arn: &str, view: &State) -> Result<Taggable, ApiError> {
         }
         "task" => {
             let id = name::task(arn, &cluster(in_cluster()?, view)?, view)?;
-            // Stopped tasks lose their tags.
+            // Stopped tasks lose their tags, so they are reported as not found.
             view.task(id).filter(|task| !task.is_stopped()).map(|_| Taggable::Task(id))
         }
         "container-instance" => {
@@ -114,7 +114,7 @@ fn cluster(name: &str, view: &State) -> Result<ClusterName, ApiError> {
     Ok(name::active_cluster(Some(name), view)?.name.clone())
 }
 
-/// Only a revision has tags, a family has none.
+/// Resolves a task definition ARN, which must include a revision: a family has no tags.
 fn definition(arn: &str, view: &State) -> Result<Option<TaskDefinitionKey>, ApiError> {
     match name::definition_reference(arn, view)? {
         name::DefinitionReference::Latest(_) => Err(malformed(arn)),
@@ -128,7 +128,7 @@ fn malformed(arn: &str) -> ApiError {
     ))
 }
 
-/// ECS's own words begin the same.
+/// Returns the error for an old-format ARN, which lacks the cluster name. The message starts like ECS's.
 fn old_format(arn: &str) -> ApiError {
     ApiError::invalid(format!(
         "Long arn format must be used for tagging operations: {arn} does not include the cluster name."

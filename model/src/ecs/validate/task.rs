@@ -1,4 +1,4 @@
-//! Tasks: what may be asked of them.
+//! Validates requests for ECS tasks.
 
 use std::sync::Arc;
 
@@ -25,17 +25,17 @@ pub mod start;
 mod template;
 mod token;
 
-/// Source: ECS API, `StopTask.reason`; what fits into an event.
+/// The maximum length of a stop reason, which must fit into an event. Source: ECS API, `StopTask.reason`.
 const REASON_LENGTH: usize = 1024;
 
-/// The failures to answer with for a task that did not fit any more when its command was applied.
+/// Returns the response failures for a task that no longer fitted on its instance when its command was applied.
 pub fn refusal(cluster: &ClusterName, refused: &RefusedTask, view: &State) -> Vec<pb::Failure> {
     let arn = view.instance_arn(refused.instance, cluster);
     let failure = Refusal { instance: refused.instance, reasons: refused.reasons.clone() }.failure();
     vec![crate::validate::failure(arn, failure.reason, Some(&failure.detail))]
 }
 
-/// StopTask. Stopping what should stop already is admitted and changes nothing.
+/// Validates StopTask. Stopping a task that is already stopping or stopped succeeds and changes nothing.
 pub fn stop(request: &pb::StopTaskRequest, view: &State) -> Accepted<TaskId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let id = name::task(request.task(), cluster, view)?;
@@ -47,7 +47,7 @@ pub fn stop(request: &pb::StopTaskRequest, view: &State) -> Accepted<TaskId> {
     }
     let command = StopTasks {
         service: None,
-        // One that ends by itself keeps its reason.
+        // A task that is already stopping keeps its original stop reason.
         tasks: Vec::from_iter((task.shown_desired() == DesiredStatus::Running).then_some(id)),
         code: StopCode::UserInitiated,
         reason: reason.to_owned(),
@@ -55,7 +55,7 @@ pub fn stop(request: &pb::StopTaskRequest, view: &State) -> Accepted<TaskId> {
     Ok((id, Command::StopTasks(command)))
 }
 
-/// DescribeTasks.
+/// Serves DescribeTasks.
 pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> Found<'a, Arc<Task>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     enums::members::<pb::TaskField>("include", &request.include)?;
@@ -71,7 +71,7 @@ pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> Foun
     Ok((found, failures))
 }
 
-/// ListTasks: those that should run, unless the stopped ones are asked for.
+/// Serves ListTasks. Without a `desiredStatus` filter, returns the tasks whose desired status is RUNNING.
 pub fn list(request: &pb::ListTasksRequest, view: &State) -> Listed<TaskId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
@@ -81,22 +81,23 @@ pub fn list(request: &pb::ListTasksRequest, view: &State) -> Listed<TaskId> {
     Ok(bounds.take(ids, TaskId::to_string))
 }
 
-/// The service of the managed daemon with this name.
+/// Returns the key of the service that backs the managed daemon `name`.
 fn daemon(name: &str, cluster: &ClusterName, view: &State) -> Result<crate::core::id::ServiceKey, ApiError> {
     let key = crate::ecs::view::daemon::key_of(cluster.as_str(), name);
     key.filter(|key| view.service(key).is_some())
         .ok_or_else(|| ApiError::invalid(format!("Daemon not found: {name}.")))
 }
 
-/// How a task was launched.
+/// Returns a task's launch type, which is EC2 if none is stored.
 fn launch_type(task: &Task) -> pb::LaunchType {
     let said = task.spec.as_ref().and_then(|spec| spec.to_owned_message().launch_type);
     said.and_then(|kind| pb::LaunchType::try_from(kind).ok()).unwrap_or(pb::LaunchType::Ec2)
 }
 
-/// What ListTasks filters by.
+/// The filters of a ListTasks request.
 struct Filter<'a> {
-    /// `None`: no task has the status asked for.
+    /// The desired status to match. `None` matches no task, because the request is for PENDING, which is never a
+    /// desired status.
     desired: Option<DesiredStatus>,
     instance: Option<crate::core::id::InstanceId>,
     service: Option<crate::core::id::ServiceKey>,
@@ -152,7 +153,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    /// The smallest set that an index has and that all matches are in.
+    /// Returns the narrowest indexed set of tasks that contains all matches.
     fn smallest_set<'b>(&'b self, cluster: &'b ClusterName) -> TaskSet<'b> {
         match (&self.service, self.instance) {
             (Some(service), _) => TaskSet::Service(service),

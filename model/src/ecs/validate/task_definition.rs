@@ -1,8 +1,8 @@
-//! Task definitions: what may be asked of them.
+//! Validates requests for task definitions.
 //!
-//! A definition is taken apart only far enough to refuse what ECS refuses and to compute its facts; otherwise it stays
-//! the message that the client sent, with the defaults that ECS echoes filled in. Registering what was described
-//! gives an equal definition.
+//! A definition is inspected only as far as needed to apply ECS's validation rules and to compute its `Facts`. It is
+//! stored as the message that the client sent, with the defaults that ECS echoes filled in. Registering the output of
+//! DescribeTaskDefinition yields an equal definition.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub mod size;
 mod task;
 mod volume;
 
-/// RegisterTaskDefinition.
+/// Validates RegisterTaskDefinition.
 pub fn register(
     request: &pb::RegisterTaskDefinitionRequest,
     view: &State,
@@ -45,7 +45,7 @@ pub fn register(
     Ok((definition.key.clone(), Command::RegisterTaskDefinition(Box::new(definition))))
 }
 
-/// Validates a request, and makes it the next revision of `family`.
+/// Validates a registration request, and builds the next revision of `family` from it.
 pub(super) fn build(
     request: &pb::RegisterTaskDefinitionRequest,
     family: Family,
@@ -77,7 +77,7 @@ pub(super) fn build(
     })
 }
 
-/// DeregisterTaskDefinition.
+/// Validates DeregisterTaskDefinition.
 pub fn deregister(
     request: &pb::DeregisterTaskDefinitionRequest,
     view: &State,
@@ -97,18 +97,18 @@ pub fn deregister(
     }
 }
 
-/// What DeleteTaskDefinitions comes to.
+/// The result of validating DeleteTaskDefinitions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Deletion {
     /// The revisions to delete, in the order of the request.
     pub keys: Vec<TaskDefinitionKey>,
-    /// One for each that is not there or is ACTIVE.
+    /// A failure for each requested definition that is missing, is still ACTIVE, or has no revision number.
     pub failures: Vec<pb::Failure>,
-    /// What to propose; nothing when there is nothing to delete.
+    /// The command to propose. `None` if there is nothing to delete.
     pub command: Option<Command>,
 }
 
-/// DeleteTaskDefinitions.
+/// Validates DeleteTaskDefinitions.
 pub fn delete(request: &pb::DeleteTaskDefinitionsRequest, view: &State) -> Result<Deletion, ApiError> {
     let references = &request.task_definitions;
     if references.is_empty() || references.len() > DEFINITIONS_PER_DELETE {
@@ -143,7 +143,7 @@ pub fn delete(request: &pb::DeleteTaskDefinitionsRequest, view: &State) -> Resul
     Ok(Deletion { keys, failures, command })
 }
 
-/// DescribeTaskDefinition.
+/// Serves DescribeTaskDefinition.
 pub fn describe<'a>(
     request: &pb::DescribeTaskDefinitionRequest,
     view: &'a State,
@@ -153,7 +153,7 @@ pub fn describe<'a>(
     name::task_definition(request.task_definition(), view)?.ok_or_else(unknown)
 }
 
-/// ListTaskDefinitions. The family is named in full, whatever the member is called.
+/// Serves ListTaskDefinitions. Despite its name, `familyPrefix` must be a full family name.
 pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<TaskDefinitionKey> {
     let status = match crate::core::enums::member("status", request.status)? {
         None | Some(pb::TaskDefinitionStatus::Active | pb::TaskDefinitionStatus::Unspecified) => {
@@ -170,7 +170,7 @@ pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<Ta
     let family = request.family_prefix.as_deref().filter(|family| !family.is_empty()).map(Family::new);
     let matches = |it: &&Arc<TaskDefinition>| it.status == status && it.key.family.daemon().is_none();
     let keys = |definition: &Arc<TaskDefinition>| definition.key.clone();
-    // Of one family only its revisions are looked at: they begin with 1.
+    // With a family filter, scan only that family's revisions. Revisions start at 1, so 0 is an exclusive lower bound.
     let edge = |revision| family.clone().map(|family| TaskDefinitionKey { family, revision });
     let within = |definition: &&Arc<TaskDefinition>| {
         family.as_ref().is_none_or(|family| definition.key.family == *family)
@@ -189,7 +189,7 @@ pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<Ta
     })
 }
 
-/// ListTaskDefinitionFamilies.
+/// Serves ListTaskDefinitionFamilies.
 pub fn list_families(request: &pb::ListTaskDefinitionFamiliesRequest, view: &State) -> Listed<Family> {
     let status =
         crate::core::enums::member("status", request.status)?.unwrap_or(pb::TaskDefinitionFamilyStatus::All);
@@ -210,7 +210,7 @@ pub fn list_families(request: &pb::ListTaskDefinitionFamiliesRequest, view: &Sta
     Ok(bounds.take(families, Family::to_string))
 }
 
-/// What of a request becomes part of the definition.
+/// Copies the fields of a registration request into an unvalidated task definition.
 fn draft(request: &pb::RegisterTaskDefinitionRequest) -> pb::TaskDefinition {
     pb::TaskDefinition {
         family: request.family.clone(),
@@ -236,12 +236,12 @@ fn draft(request: &pb::RegisterTaskDefinitionRequest) -> pb::TaskDefinition {
     }
 }
 
-/// Tools send an empty text for what is not given.
+/// Treats an empty string as absent, because tools send one for unset fields.
 fn given(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
-/// Refuses what ECS refuses, fills in what ECS fills in and computes the facts.
+/// Validates a task definition by ECS's rules, fills in ECS's defaults, and computes its `Facts`.
 fn normalize(
     mut definition: pb::TaskDefinition,
     view: &State,
@@ -277,7 +277,8 @@ fn attribute(name: &str) -> pb::Attribute {
     pb::Attribute { name: Some(name.to_owned()), ..pb::Attribute::default() }
 }
 
-/// `Invalid setting for container 'web'. …`, as ECS begins most of what it says of a container.
+/// Returns an error of the form `Invalid setting for container 'web'. …`, which is how most of ECS's container errors
+/// begin.
 fn invalid_setting(container: &str, problem: impl AsRef<str>) -> ApiError {
     ApiError::client(format!("Invalid setting for container '{container}'. {}", problem.as_ref()))
 }

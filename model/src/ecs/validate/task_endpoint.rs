@@ -1,4 +1,4 @@
-//! What a task asks through the agent of its instance: which task it is, and in which role it acts.
+//! Lookups for the task endpoint, which a task calls through its host's agent: the task's identity and its IAM role.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::state::State;
 
-/// A task that has not ended, if it is on this instance.
+/// Finds a task and its definition. Returns an error if the task has stopped or is not on `container_instance`.
 pub fn find<'a>(
     container_instance: &str,
     task: &str,
@@ -19,7 +19,8 @@ pub fn find<'a>(
     if found.0.is_stopped() { Err(missing(container_instance, task)) } else { Ok(found) }
 }
 
-/// A task, if it is or was on this instance.
+/// Finds a task and its definition, even if the task has stopped. Returns an error if it was not placed on
+/// `container_instance`.
 pub fn find_even_stopped<'a>(
     container_instance: &str,
     task: &str,
@@ -38,7 +39,8 @@ fn missing(container_instance: &str, task: &str) -> ApiError {
     ApiError::new(Exception::ResourceNotFound, text)
 }
 
-/// ARN of the role that a task's containers act in, if it has one.
+/// Returns the ARN of the IAM role that a task's containers assume, if any. An override takes precedence over the
+/// definition.
 pub fn task_role(task: &Task, definition: &TaskDefinition, scope: &Scope) -> Option<String> {
     let overridden = task.overrides.as_ref().map(|overrides| overrides.task_role_arn());
     let own = definition.definition.task_role_arn();

@@ -1,4 +1,4 @@
-//! Protection of tasks from scale-in: what may be asked of it.
+//! Validates requests for task scale-in protection.
 
 use std::time::Duration;
 
@@ -16,26 +16,26 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, failure};
 
-/// Source: ECS API, `UpdateTaskProtection.expiresInMinutes`: up to 48 hours.
+/// The allowed duration of a protection: up to 48 hours. Source: ECS API, `UpdateTaskProtection.expiresInMinutes`.
 const MINUTES: std::ops::RangeInclusive<i32> = 1..=2_880;
 const DEFAULT_MINUTES: i32 = 120;
 
-/// A task that cannot be protected: it belongs to no service, or does not run any more.
+/// The failure reason for a task that cannot be protected, because it belongs to no service or is stopping or stopped.
 const NOT_VALID: &str = "TASK_NOT_VALID";
 const MISSING: &str = "MISSING";
 
-/// What an answer is about: the tasks in the order in which they were named, and those that could not be.
+/// The tasks and failures for a GetTaskProtection or UpdateTaskProtection response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Protected {
-    /// The cluster they are in.
     pub cluster: ClusterName,
-    /// Those that are shown.
+    /// The tasks whose protection status the response shows, in request order.
     pub tasks: Vec<TaskId>,
-    /// Those that cannot be protected, and why.
+    /// A failure for each requested task that is missing or cannot be protected.
     pub failures: Vec<pb::Failure>,
 }
 
-/// GetTaskProtection. No task named means all that are protected.
+/// Serves GetTaskProtection. If the request names no tasks, returns the cluster's protected tasks, up to
+/// `NAMES_PER_DESCRIBE`.
 pub fn get(
     request: &pb::GetTaskProtectionRequest,
     view: &State,
@@ -53,7 +53,7 @@ pub fn get(
     sort_out(cluster, &request.tasks, view)
 }
 
-/// UpdateTaskProtection. Said again, the time begins anew.
+/// Validates UpdateTaskProtection. Protecting a task again restarts its expiry time.
 pub fn update(
     request: &pb::UpdateTaskProtectionRequest,
     view: &State,
@@ -98,7 +98,8 @@ fn can_be_protected(task: &Task) -> bool {
     task.service().is_some() && task.desired == DesiredStatus::Running && !task.is_stopped()
 }
 
-/// The cluster of a call for which `default` does not stand in.
+/// Resolves the active cluster for an operation that requires a cluster name and does not fall back to the `default`
+/// cluster.
 fn required(reference: Option<&str>, view: &State) -> Result<ClusterName, ApiError> {
     match reference.filter(|text| !text.is_empty()) {
         Some(reference) => Ok(name::active_cluster(Some(reference), view)?.name.clone()),

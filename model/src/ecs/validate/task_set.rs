@@ -1,4 +1,4 @@
-//! Task sets: what may be asked of them.
+//! Validates requests for task sets.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -20,7 +20,7 @@ use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, failure};
 
-/// CreateTaskSet. The same call with the same token again gives the task set that it made.
+/// Validates CreateTaskSet. A retry with the same client token returns the existing task set.
 pub fn create(
     request: &pb::CreateTaskSetRequest,
     view: &State,
@@ -52,7 +52,7 @@ pub fn create(
     Ok(((service.key.clone(), id), Some(command(service, TaskSetChange::Create(Box::new(set))))))
 }
 
-/// DescribeTaskSets: those named, or all.
+/// Serves DescribeTaskSets: returns the named task sets, or all of the service's if the request names none.
 pub fn describe<'a>(
     request: &pb::DescribeTaskSetsRequest,
     view: &'a State,
@@ -73,7 +73,7 @@ pub fn describe<'a>(
     Ok((service, found, failures))
 }
 
-/// UpdateTaskSet.
+/// Validates UpdateTaskSet.
 pub fn update(request: &pb::UpdateTaskSetRequest, view: &State) -> Accepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
     let set = one(service, view, request.task_set.as_deref())?;
@@ -82,7 +82,7 @@ pub fn update(request: &pb::UpdateTaskSetRequest, view: &State) -> Accepted<(Ser
     Ok(((service.key.clone(), set.id()), command(service, change)))
 }
 
-/// UpdateServicePrimaryTaskSet.
+/// Validates UpdateServicePrimaryTaskSet.
 pub fn promote(
     request: &pb::UpdateServicePrimaryTaskSetRequest,
     view: &State,
@@ -95,7 +95,7 @@ pub fn promote(
     Ok(((service.key.clone(), set.id()), command(service, TaskSetChange::Promote(set.id()))))
 }
 
-/// DeleteTaskSet.
+/// Validates DeleteTaskSet.
 pub fn delete(request: &pb::DeleteTaskSetRequest, view: &State) -> Accepted<(ServiceKey, DeploymentId)> {
     let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
     let set = one(service, view, request.task_set.as_deref())?;
@@ -112,7 +112,8 @@ fn command(service: &Service, change: TaskSetChange) -> Command {
     Command::ChangeTaskSets(Box::new(ChangeTaskSets { key, generation, change }))
 }
 
-/// The ACTIVE service with task sets that a call is about. Its cluster has to be named.
+/// Finds the service of a task set request. It must be ACTIVE and use the EXTERNAL deployment controller, and its
+/// cluster must be named explicitly.
 fn find<'a>(cluster: Option<&str>, service: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {
     let given = |text: Option<&str>, what: &str| {
         let text = text.filter(|text| !text.is_empty());
@@ -141,7 +142,7 @@ fn one<'a>(service: &'a Service, view: &State, reference: Option<&str>) -> Resul
     found.ok_or_else(|| ApiError::new(Exception::TaskSetNotFound, "The specified task set was not found."))
 }
 
-/// An id such as `ecs-svc/123…`, or the ARN of a task set of this service.
+/// Parses a task set reference: an id such as `ecs-svc/123…`, or the ARN of one of the service's task sets.
 fn parse(reference: &str, service: &Service, view: &State) -> Result<DeploymentId, ApiError> {
     let malformed = || ApiError::invalid(format!("Invalid task set identifier: {reference}."));
     let part = resource_part("task-set", reference).map_err(|_| malformed())?;
@@ -187,7 +188,7 @@ fn build(
     })
 }
 
-/// A scale in hundredths of a percent; all of the desired count when there is none.
+/// Converts a task set's scale to hundredths of a percent of the service's desired count. The default is 100%.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and 10,000")]
 fn basis_points(scale: Option<&pb::Scale>) -> Result<u32, ApiError> {
     let Some(scale) = scale else { return Ok(10_000) };

@@ -1,4 +1,4 @@
-//! Tests of requests to ECS.
+//! Tests the validation of ECS requests.
 
 mod capacity_provider;
 mod cluster;

@@ -1,4 +1,5 @@
-//! Capacity providers: their groups, their users, and the tasks that wait for them.
+//! Queries on capacity providers: their Auto Scaling groups, the resources that use them, and the tasks that wait for
+//! their capacity.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -21,50 +22,53 @@ use crate::ecs::task_definition::Facts;
 use crate::state::State;
 use crate::volume;
 
-/// What precedes the name in the ARN of a group.
+/// The text that precedes the name in the ARN of an Auto Scaling group.
 const GROUP_NAME: &str = ":autoScalingGroupName/";
 
-/// How a provider manages its group.
+/// The settings with which a capacity provider manages its Auto Scaling group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Managed scaling.
+    /// Whether managed scaling is enabled.
     pub is_scaling: bool,
-    /// `targetCapacity`.
+    /// The target utilisation of the group, in percent (`targetCapacity` in the API).
     pub target_percent: u32,
-    /// `minimumScalingStepSize`.
+    /// The fewest instances that one scaling step adds (`minimumScalingStepSize` in the API).
     pub min_step: u32,
-    /// `maximumScalingStepSize`.
+    /// The most instances that one scaling step adds (`maximumScalingStepSize` in the API).
     pub max_step: u32,
-    /// Managed termination protection.
+    /// Whether managed termination protection is enabled.
     pub protects: bool,
-    /// Managed draining.
+    /// Whether managed draining is enabled.
     pub drains: bool,
-    /// `scaleInAfter` of managed instances. `Duration::MAX` means never.
+    /// How long a managed instance may be idle before it is removed (`scaleInAfter` in the API). `Duration::MAX` means
+    /// never.
     pub idle: Option<Duration>,
 }
 
-/// What adds instances for a task that fits nowhere.
+/// The source of new container instances for a task that fits on no existing instance.
 #[derive(Clone, Copy, Debug)]
 pub enum Supply<'a> {
-    /// A provider with managed scaling.
+    /// A capacity provider with managed scaling.
     Provider(&'a CapacityProvider),
-    /// The group that backs Fargate.
+    /// The Auto Scaling group that provides hosts for Fargate tasks.
     Fargate(&'a Group),
 }
 
-/// The provider of a group. If several named it before it existed, that is the oldest.
+/// Returns the capacity provider of an Auto Scaling group. If several providers named the group before it existed,
+/// returns the oldest.
 pub fn of_group<'a>(view: &'a State, group: &str) -> Option<&'a CapacityProvider> {
     let names_it = |provider: &&CapacityProvider| group_name(provider).as_deref() == Some(group);
     view.capacity_providers().filter(names_it).min_by_key(|provider| provider.created_at)
 }
 
-/// The group of a provider. Without one, it has only the instances that were added by hand.
+/// Returns the Auto Scaling group of a capacity provider. A provider without a group has only the instances that were
+/// added by hand.
 pub fn group_of<'a>(view: &'a State, provider: &CapacityProvider) -> Option<&'a Group> {
     let group = view.asg().group(&group_name(provider)?)?;
     of_group(view, &group.name).is_some_and(|owner| owner.name == provider.name).then_some(&**group)
 }
 
-/// Rejects a second provider of an existing group.
+/// Rejects a new capacity provider whose Auto Scaling group exists and already belongs to another provider.
 pub(crate) fn check_group_is_free(view: &State, new: &CapacityProvider) -> Result<(), ApiError> {
     let group = group_name(new).filter(|name| view.asg().group(name).is_some());
     match group.and_then(|name| of_group(view, &name)) {
@@ -77,10 +81,11 @@ pub(crate) fn check_group_is_free(view: &State, new: &CapacityProvider) -> Resul
     }
 }
 
-/// The name of the group that a provider refers to, which need not exist.
+/// Returns the name of the Auto Scaling group that a capacity provider refers to. The group need not exist.
 pub fn group_name(provider: &CapacityProvider) -> Option<String> {
     if provider.is_managed_instances() {
-        // The group of a deleted provider with the same name may still have machines.
+        // The name includes the creation time, because the group of a deleted provider with the same name may still
+        // have machines.
         return Some(format!("ecs-{:.200}-{:x}", provider.name, provider.created_at.unix_ms()));
     }
     let reference = provider.spec.auto_scaling_group_provider.as_ref()?.auto_scaling_group_arn();
@@ -90,7 +95,7 @@ pub fn group_name(provider: &CapacityProvider) -> Option<String> {
     }
 }
 
-/// The settings of a provider, with their defaults.
+/// Returns the settings of a capacity provider, with defaults filled in.
 pub fn settings(provider: &CapacityProvider) -> Settings {
     let group = provider.spec.auto_scaling_group_provider.as_ref();
     let scaling = group.and_then(|group| group.managed_scaling).unwrap_or_default();
@@ -110,36 +115,37 @@ pub fn settings(provider: &CapacityProvider) -> Settings {
     }
 }
 
-/// The cluster that owns a provider or lists it.
+/// Returns the cluster that owns the named capacity provider, or else the first cluster that lists it.
 pub fn used_by<'a>(view: &'a State, name: &str) -> Option<&'a ClusterName> {
     let owner = view.capacity_provider(name).and_then(|provider| provider.cluster.as_ref());
     owner.or_else(|| listed_by(view, name).next().map(|cluster| &cluster.name))
 }
 
-/// The ACTIVE clusters whose providers or default strategy name this one.
+/// Returns the ACTIVE clusters that have the named capacity provider in their provider list or default strategy.
 pub fn listed_by<'a>(view: &'a State, name: &str) -> impl Iterator<Item = &'a Cluster> {
     view.clusters()
         .filter(move |cluster| view.active_cluster(&cluster.name).is_some() && lists(cluster, name))
 }
 
-/// Whether a cluster's providers or default strategy name this one.
+/// Returns whether a cluster has the named capacity provider in its provider list or default strategy.
 pub(crate) fn lists(cluster: &Cluster, name: &str) -> bool {
     cluster.spec.capacity_providers.iter().any(|used| used == name)
         || is_in(&cluster.spec.default_capacity_provider_strategy, name)
 }
 
-/// The providers of managed instances that belong to a cluster.
+/// Returns the Managed Instances capacity providers that belong to a cluster.
 pub fn owned_by<'a>(view: &'a State, cluster: &ClusterName) -> impl Iterator<Item = &'a CapacityProvider> {
     view.capacity_providers().filter(move |provider| provider.cluster.as_ref() == Some(cluster))
 }
 
-/// The names of all providers that a cluster can use.
+/// Returns the names of all capacity providers that a cluster can use.
 pub fn available_in(view: &State, cluster: &Cluster) -> Vec<String> {
     let owned = owned_by(view, &cluster.name).map(|provider| &provider.name);
     cluster.spec.capacity_providers.iter().chain(owned).cloned().collect()
 }
 
-/// A service, a daemon or a task of this cluster that uses a provider, such as `service web`.
+/// Returns a description, such as `service web`, of a service, daemon or task in the cluster that uses the named
+/// capacity provider.
 pub(crate) fn user_in(view: &State, cluster: &ClusterName, name: &str) -> Option<String> {
     let uses = |service: &Service| {
         let sets = service.task_sets.iter().map(|set| set.id());
@@ -160,14 +166,15 @@ pub(crate) fn user_in(view: &State, cluster: &ClusterName, name: &str) -> Option
     tasks.find(|task| task.pool() == Some(name)).map(|task| format!("task {}", task.id))
 }
 
-/// Whether a provider has a group, or an instance in this cluster.
+/// Returns whether the named capacity provider has an Auto Scaling group, or a container instance in the cluster.
 pub(crate) fn has_capacity(view: &State, cluster: &ClusterName, name: &str) -> bool {
     let mut instances = view.instances_in(cluster).filter(|it| it.status != InstanceStatus::Inactive);
     view.capacity_provider(name).is_some_and(|provider| group_of(view, provider).is_some())
         || instances.any(|instance| instance.attribute(ATTRIBUTE) == Some(name))
 }
 
-/// What to tell about a task without a strategy that fits nowhere, if a provider of its cluster would have scaled out.
+/// Returns a hint for a task that fits nowhere and has no capacity provider strategy, if a provider of its cluster
+/// would have scaled out with one.
 pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
     let names = available_in(view, view.cluster(cluster)?);
     let mut providers = names.iter().filter_map(|name| view.capacity_provider(name));
@@ -177,7 +184,8 @@ pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<Strin
     ))
 }
 
-/// The queued tasks for which a group must make room, when its machines join `cluster`. No task waits for two groups.
+/// Returns the queued tasks that an Auto Scaling group must add capacity for, given that its machines join `cluster`.
+/// No task waits for two groups.
 pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) -> Vec<&'a Task> {
     let provider = of_group(view, &group.name).filter(|provider| settings(provider).is_scaling);
     let mut waiting = Vec::new();
@@ -200,7 +208,7 @@ pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) 
     waiting
 }
 
-/// The rules with which a task is placed, including the constraint of its provider.
+/// Returns the placement rules of a task, including the constraint of its capacity provider.
 pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> {
     match task.service().and_then(|key| view.service(&key)).zip(task.deployment()) {
         Some((service, deployment)) => Launching::of(view, service, deployment).rules(task.pool()),
@@ -208,7 +216,8 @@ pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> 
     }
 }
 
-/// Whether a persistent volume binds such a task to one instance, so that a new instance cannot help it.
+/// Returns whether a persistent volume binds tasks with these `facts` to one instance, so that adding an instance
+/// cannot help to place them.
 pub(crate) fn is_pinned(
     view: &State,
     cluster: &ClusterName,
@@ -226,7 +235,8 @@ fn is_in(strategy: &[pb::CapacityProviderStrategyItem], name: &str) -> bool {
 // === impl Supply ===
 
 impl<'a> Supply<'a> {
-    /// What adds instances for a Fargate task, or for a task of the provider `pool`. Without one the task does not wait.
+    /// Returns the source of new instances for a Fargate task, or for a task of the capacity provider `pool`. With
+    /// `None`, the task does not wait for capacity.
     pub fn of(view: &'a State, cluster: &ClusterName, is_fargate: bool, pool: Option<&str>) -> Option<Self> {
         if is_fargate {
             return fargate::backing_group(view, cluster).map(Self::Fargate);
@@ -234,17 +244,17 @@ impl<'a> Supply<'a> {
         view.capacity_provider(pool?).filter(|provider| settings(provider).is_scaling).map(Self::Provider)
     }
 
-    /// The same for an existing task.
+    /// Returns the source of new instances for an existing task. See [`Self::of`].
     pub fn of_task(view: &'a State, task: &Task) -> Option<Self> {
         Self::of(view, &task.cluster, fargate::is_one(task), task.pool())
     }
 
-    /// Whether more instances can be expected.
+    /// Returns whether the Auto Scaling group can still add instances to the cluster.
     pub(crate) fn can_grow(self, view: &State, cluster: &ClusterName) -> bool {
         self.growing(view, cluster).is_ok()
     }
 
-    /// `capacity provider NAME` or `Auto Scaling group NAME`.
+    /// Returns the name for use in messages: `capacity provider NAME` or `Auto Scaling group NAME`.
     pub(crate) fn name(self) -> String {
         match self {
             Self::Provider(provider) => format!("capacity provider {}", provider.name),
@@ -252,7 +262,8 @@ impl<'a> Supply<'a> {
         }
     }
 
-    /// Why no instance is coming, if that is known: a sentence with a leading space, or nothing.
+    /// Returns why no new instance is being added, as a sentence with a leading space. The string is empty if no reason
+    /// is known.
     pub(crate) fn obstacle(self, view: &State, cluster: &ClusterName) -> String {
         let failure = |group: &Group| {
             let backoff = view.asg().status(&group.name)?.launch_backoff.as_ref()?;
@@ -261,7 +272,7 @@ impl<'a> Supply<'a> {
         self.growing(view, cluster).map_or_else(|why| format!(" {why}"), |it| failure(it).unwrap_or_default())
     }
 
-    /// The group, or why it cannot grow.
+    /// Returns the Auto Scaling group, or the reason why it cannot add instances.
     fn growing(self, view: &'a State, cluster: &ClusterName) -> Result<&'a Group, String> {
         let group = match self {
             Self::Fargate(group) => group,

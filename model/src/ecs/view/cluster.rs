@@ -1,4 +1,4 @@
-//! Whether a cluster can be deleted.
+//! Checks whether a cluster is empty and can be deleted.
 
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::ClusterName;
@@ -6,7 +6,8 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::service::ServiceStatus;
 use crate::state::State;
 
-/// Says what is still in a cluster, with the exception that ECS has for it.
+/// Returns the matching ECS exception if a cluster still has daemons, services, tasks, capacity providers or container
+/// instances.
 pub fn check_empty(state: &State, name: &ClusterName) -> Result<(), ApiError> {
     let refuse = |exception, message: &str| Err(ApiError::new(exception, message));
     if super::daemon::services_in(name, state).next().is_some() {

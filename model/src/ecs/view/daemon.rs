@@ -1,4 +1,4 @@
-//! Managed daemons: what their ARNs refer to, and on how many hosts they run.
+//! Queries on managed daemons: resolves their ARNs, and counts the hosts that they run on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,48 +14,49 @@ use crate::ecs::task::DesiredStatus;
 use crate::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
 use crate::state::State;
 
-/// The hosts of one capacity provider, from the view of one daemon revision.
+/// The host counts of one daemon revision within one capacity provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hosts {
-    /// The revision's task is running.
+    /// The number of hosts on which the revision's task is running.
     pub running: u32,
-    /// The revision's task is stopping.
+    /// The number of hosts on which the revision's task is stopping.
     pub draining: u32,
-    /// No task of the daemon is running, and this is the revision that should.
+    /// The number of hosts on which no task of the daemon is running. Counted only for the daemon's primary revision.
     pub without_daemon: u32,
 }
 
-/// The key of the service that a daemon's ARN refers to, whether or not it exists.
+/// Returns the key of the service that a daemon's ARN refers to, whether or not the service exists.
 pub fn key(arn: &str, view: &State) -> Option<ServiceKey> {
     let (cluster, daemon) = path("daemon", arn, view)?.split_once('/')?;
     key_of(cluster, daemon)
 }
 
-/// The same for the ARN of a `daemon-deployment` or `daemon-revision`, with its id.
+/// Parses the ARN of a `daemon-deployment` or `daemon-revision` into the key of the daemon's service and the id of the
+/// deployment or revision.
 pub fn part<'a>(kind: &str, arn: &'a str, view: &State) -> Option<(ServiceKey, &'a str)> {
     let (cluster, rest) = path(kind, arn, view)?.split_once('/')?;
     let (daemon, id) = rest.split_once('/')?;
     Some((key_of(cluster, daemon)?, id))
 }
 
-/// The key of a daemon's service, if both names are valid.
+/// Returns the key of a daemon's service, or `None` if the cluster name or the daemon name is invalid.
 pub fn key_of(cluster: &str, daemon: &str) -> Option<ServiceKey> {
     (name::is_name(cluster) && name::is_name(daemon))
         .then(|| ServiceKey { cluster: ClusterName::new(cluster), name: ServiceName::of_daemon(daemon) })
 }
 
-/// The service of a daemon that is ACTIVE or being deleted.
+/// Returns the service of a daemon that is ACTIVE or being deleted.
 pub fn service<'a>(key: &ServiceKey, view: &'a State) -> Option<&'a Service> {
     view.service(key).map(AsRef::as_ref).filter(|service| service.status != ServiceStatus::Inactive)
 }
 
-/// The services of a cluster's daemons that are ACTIVE or being deleted, by name.
+/// Returns the services of a cluster's daemons that are ACTIVE or being deleted, ordered by name.
 pub fn services_in<'a>(cluster: &'a ClusterName, view: &'a State) -> impl Iterator<Item = &'a Service> {
     let keys = view.daemons().daemons.keys().filter(move |key| key.cluster == *cluster);
     keys.filter_map(|key| service(key, view))
 }
 
-/// Reads `family`, `family:revision` or the ARN of a daemon task definition.
+/// Parses `family`, `family:revision` or the ARN of a daemon task definition.
 pub fn definition_reference(reference: &str, view: &State) -> Result<DefinitionReference, ApiError> {
     name::check_scope(reference, view)?;
     let malformed = || {
@@ -74,7 +75,7 @@ pub fn definition_reference(reference: &str, view: &State) -> Result<DefinitionR
     })
 }
 
-/// The daemon task definition that a reference means. A family alone means its latest ACTIVE revision.
+/// Resolves a reference to a daemon task definition. A family alone resolves to its latest ACTIVE revision.
 pub fn definition<'a>(reference: &DefinitionReference, view: &'a State) -> Option<&'a Arc<TaskDefinition>> {
     match reference {
         DefinitionReference::Exactly(key) => view.task_definition(key),
@@ -84,7 +85,8 @@ pub fn definition<'a>(reference: &DefinitionReference, view: &'a State) -> Optio
     }
 }
 
-/// The hosts of each of a revision's capacity providers, in the order in which it names them.
+/// Returns the host counts for each capacity provider of a daemon revision, in the order in which the revision lists
+/// the providers.
 pub fn hosts<'a>(service: &Service, revision: DeploymentId, view: &'a State) -> Vec<(&'a str, Hosts)> {
     let Some(settings) = view.daemons().settings(&service.key, revision) else { return Vec::new() };
     let mut counts: BTreeMap<&str, Hosts> = BTreeMap::new();
@@ -110,7 +112,7 @@ pub fn hosts<'a>(service: &Service, revision: DeploymentId, view: &'a State) -> 
     providers.map(|provider| (provider, counts.get(provider).copied().unwrap_or_default())).collect()
 }
 
-/// What follows the resource type in an ARN of this region and account.
+/// Returns the part of an ARN after the resource type `kind`, or `None` if the ARN has another type, region or account.
 fn path<'a>(kind: &str, arn: &'a str, view: &State) -> Option<&'a str> {
     resource_part(kind, arn).ok().filter(|_| arn.starts_with("arn:") && view.scope().check(arn).is_ok())
 }

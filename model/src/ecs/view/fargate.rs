@@ -1,5 +1,5 @@
-//! Tasks on capacity whose hosts are not shown to who runs them: launch type FARGATE, and the providers FARGATE and FARGATE_SPOT.
-//! Here they run beside all others, and keep off their host.
+//! Placement of Fargate tasks: those with the launch type FARGATE, or the capacity provider FARGATE or FARGATE_SPOT.
+//! Their hosts are hidden from the user. Berth runs them on the same hosts as other tasks, isolated from the host.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,45 +16,49 @@ use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// The platform version that a caller gets who names none.
+/// The default Fargate platform version, used when a request names none.
 pub const LATEST: &str = "LATEST";
-/// What that is. Source: ECS developer guide, "Fargate platform versions for Linux".
+/// The platform version that `LATEST` resolves to. Source: ECS developer guide, "Fargate platform versions for Linux".
 pub const NEWEST_VERSION: &str = "1.4.0";
-/// Of tasks and services. Source: ECS API, `Task.platformFamily`.
+/// The platform family of Fargate tasks and services. Source: ECS API, `Task.platformFamily`.
 pub const FAMILY: &str = "Linux";
-/// The attribute of an agent that keeps tasks off their host and its other tasks. The first versions of it do not.
+/// The attribute of an agent that can isolate tasks from their host and from its other tasks. Early agent versions
+/// cannot.
 pub const SHARED: &str = "berth.isolation.shared";
-/// The attribute of an agent that keeps them from the kernel of their host as well, in a sandbox of gVisor.
+/// The attribute of an agent that can also isolate tasks from the host's kernel, in a gVisor sandbox.
 pub const SANDBOX: &str = "berth.isolation.sandbox";
-/// An operator keeps such tasks away from an instance by an attribute of his own.
+/// The placement constraint of every Fargate task: the instance must support isolation. An operator can exclude an
+/// instance with the attribute `berth.fargate=false`.
 const CONSTRAINT: &str = "attribute:berth.isolation.shared exists and not(attribute:berth.fargate == false)";
 
-/// The same for those of FARGATE_SPOT, see [`crate::ecs::interruption`].
+/// The additional placement constraint of FARGATE_SPOT tasks: the instance must not be interrupted. See
+/// [`crate::ecs::interruption`].
 const SPOT_CONSTRAINT: &str = "attribute:berth.interrupted !exists";
 
-/// The same in a cluster that demands sandboxes.
+/// The additional placement constraint of Fargate tasks in a cluster that requires sandboxes.
 const SANDBOX_CONSTRAINT: &str = "attribute:berth.isolation.sandbox exists";
 
-/// The storage of a task that asks for none. Source: ECS developer guide, "Fargate task ephemeral storage".
+/// The default ephemeral storage of a Fargate task. Source: ECS developer guide, "Fargate task ephemeral storage".
 const STORAGE_GIB: i32 = 20;
 
-/// Whether the tasks of a service are such.
+/// Returns whether the tasks of a service are Fargate tasks.
 pub fn is_of(spec: &pb::Service) -> bool {
     capacity_provider::is_fargate(spec)
 }
 
-/// Whether a task is one.
+/// Returns whether a task is a Fargate task.
 pub fn is_one(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|spec| spec.launch_type() == pb::LaunchType::Fargate)
 }
 
-/// Where they may run. Callers have no say in that.
+/// Returns the placement rules of Fargate tasks. Users cannot change them.
 pub fn rules() -> PlacementRules {
     PlacementRules { constraints: vec![Constraint::MemberOf(CONSTRAINT.to_owned())], ..Default::default() }
 }
 
-/// The rules of tasks in a cluster, which have a strategy if they are such, be it an empty one. What may be interrupted goes where
-/// nobody has done so, and the cluster may demand more isolation than they need.
+/// Adds the constraints for FARGATE_SPOT (no interrupted instances) and for clusters that require sandboxes to `rules`.
+/// `strategy` is `Some`, possibly empty, for Fargate tasks. For other tasks it is `None`, and the rules are returned
+/// unchanged.
 pub fn placement<'a>(
     mut rules: Cow<'a, PlacementRules>,
     strategy: Option<&[pb::CapacityProviderStrategyItem]>,
@@ -70,12 +74,12 @@ pub fn placement<'a>(
     rules
 }
 
-/// The number of a platform version that may be `LATEST`.
+/// Resolves a platform version that is `LATEST` or empty to a version number.
 pub fn version_number(version: &str) -> &str {
     if version == LATEST || version.is_empty() { NEWEST_VERSION } else { version }
 }
 
-/// What a task shows of the capacity that it runs on.
+/// Returns the Fargate-specific fields of a task description: launch type, platform and ephemeral storage.
 pub fn shown(definition: &pb::TaskDefinition, platform_version: &str) -> pb::Task {
     let asked = definition.ephemeral_storage.and_then(|storage| storage.size_in_gib);
     let size_in_gib = Some(asked.unwrap_or(STORAGE_GIB));
@@ -89,8 +93,8 @@ pub fn shown(definition: &pb::TaskDefinition, platform_version: &str) -> pb::Tas
     }
 }
 
-/// The instances that may get tasks of a cluster, by id. One that has none of its own gets those of the others for tasks of
-/// Fargate: whoever starts them need not know of any.
+/// Returns the container instances on which a cluster's tasks may be placed, ordered by id. A cluster with no instances
+/// of its own borrows those of other clusters for Fargate tasks, so that Fargate users need not know about hosts.
 pub fn hosts<'a>(
     view: &'a State,
     cluster: &'a ClusterName,
@@ -103,7 +107,7 @@ pub fn hosts<'a>(
     own.into_iter().flatten().chain(lent.into_iter().flatten()).filter(is_registered)
 }
 
-/// The same for the tasks of a service.
+/// Returns the container instances on which a service's tasks may be placed. See [`hosts`].
 pub(crate) fn hosts_of<'a>(
     view: &'a State,
     service: &'a Service,
@@ -111,13 +115,15 @@ pub(crate) fn hosts_of<'a>(
     hosts(view, &service.key.cluster, is_of(&service.spec))
 }
 
-/// Whether the Fargate tasks of a cluster run on the instances of other clusters: it has none, and no group backs it.
+/// Returns whether a cluster's Fargate tasks run on the instances of other clusters, which they do if it has no
+/// instances and no Auto Scaling group for Fargate.
 pub fn borrows(view: &State, cluster: &ClusterName) -> bool {
     !view.instances_in(cluster).any(|instance| instance.status != InstanceStatus::Inactive)
         && own_group(view, cluster).is_none()
 }
 
-/// The group that grows for the Fargate tasks of a cluster: its own, or any if it borrows. Of several, the first by name.
+/// Returns the Auto Scaling group that scales out for a cluster's Fargate tasks: the cluster's own, or any Fargate
+/// group if the cluster borrows instances. If several qualify, returns the first by name.
 pub fn backing_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
     own_group(view, cluster).or_else(|| backing_groups(view).next().filter(|_| borrows(view, cluster)))
 }

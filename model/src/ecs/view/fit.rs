@@ -1,8 +1,7 @@
-//! Whether a task fits on an instance: every condition, once.
+//! Decides whether a task fits on a container instance. Every placement condition is implemented here, once.
 //!
-//! The placer asks it of all instances, `apply` of the one that was chosen, and what is shown to people who ask why a
-//! task is not placed is the same list read for its reasons. The resources among the conditions are [`fits`], which the
-//! agent asks as well.
+//! The placer checks all instances with it, `apply` checks the chosen instance again, and placement explanations list
+//! the conditions that failed. The resource conditions are in [`fits`], which the agent also calls.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -24,42 +23,42 @@ use crate::state::State;
 use crate::volume;
 use crate::volume::view::placement::Pins;
 
-/// What a task asks of an instance: read once from its definition and its rules, asked of many instances.
+/// The conditions that an instance must meet to run a task. Built once from the task's definition and placement rules,
+/// then checked against many instances.
 pub struct Conditions<'a> {
     attributes: &'a [String],
     architecture: Option<&'a str>,
-    /// As written, and as read; one that cannot be read holds nowhere.
+    /// The `memberOf` expressions, as text and parsed. An expression that fails to parse (`None`) matches no instance.
     expressions: Vec<(&'a str, Option<Expression>)>,
-    /// The instance must be in one of them, unless there are none.
+    /// The instance must be in one of these subnets. An empty list allows any instance.
     subnets: &'a [String],
     distinct_instance: bool,
     volumes: Pins,
     needs_fencing: bool,
 }
 
-/// An instance, and what is on it.
+/// A container instance that is a candidate for placement, and its current load.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
-    /// Where the tasks on it are.
+    /// The state in which the instance's tasks are looked up.
     pub view: &'a State,
-    /// The instance.
     pub instance: &'a ContainerInstance,
-    /// What its tasks hold.
+    /// The resources that the instance's tasks reserve.
     pub held: &'a Requirements,
-    /// Tasks that run on it or are on their way.
+    /// The number of running and pending tasks on the instance.
     pub tasks: u32,
-    /// Those of the same service or group that are not over.
+    /// The number of tasks on the instance that have not stopped and share the new task's service or task group.
     pub group: u32,
-    /// The group of tasks that were placed here and are not in the view yet.
+    /// The task group of any tasks that the current plan has placed on the instance and that are not in the view yet.
     pub placed_group: Option<&'a str>,
-    /// A DAEMON service whose task comes first.
+    /// A DAEMON service whose task must be placed on the instance before other tasks.
     pub awaits: Option<&'a ServiceName>,
 }
 
 // === impl Conditions ===
 
 impl<'a> Conditions<'a> {
-    /// The conditions of a definition, and of whoever asks for a task of it.
+    /// Combines the conditions of a task definition with the placement constraints of the service or the request.
     pub fn new(facts: &'a Facts, constraints: &'a [Constraint]) -> Self {
         let mut conditions = Self {
             attributes: &facts.required_attributes,
@@ -82,7 +81,8 @@ impl<'a> Conditions<'a> {
         conditions
     }
 
-    /// Adds what depends on the state: where the task's volumes are, and whether its service needs fencing.
+    /// Adds the conditions that depend on the state: the location of the task's volumes, and whether its service needs
+    /// fencing.
     pub fn in_state(
         self,
         view: &State,
@@ -94,22 +94,23 @@ impl<'a> Conditions<'a> {
         Self { volumes, needs_fencing: service.is_some_and(|service| service.settings.at_most_one), ..self }
     }
 
-    /// A task was placed on this instance. Returns whether that bound its volumes, so that other instances no longer fit.
+    /// Records that a task was placed on `instance`. Returns whether that bound the task's volumes to it, so that other
+    /// instances do not fit any more.
     pub fn placed_on(&mut self, instance: InstanceId) -> bool {
         self.volumes.bind(instance)
     }
 
-    /// Whether each task is to have an instance of its own.
+    /// Returns whether each task must run on a different instance (`distinctInstance`).
     pub fn is_distinct(&self) -> bool {
         self.distinct_instance
     }
 
-    /// Whether the instance can take the task.
+    /// Returns whether the instance meets every condition for the task.
     pub fn admit(&self, situation: &Situation<'_>, needs: &Requirements) -> bool {
         self.each(situation, needs, |_| ControlFlow::Break(())).is_continue()
     }
 
-    /// What is in the way first.
+    /// Returns the first reason why the task does not fit on the instance, or `None` if it fits.
     pub fn first_reason(&self, situation: &Situation<'_>, needs: &Requirements) -> Option<Reason> {
         let mut first = None;
         let _ = self.each(situation, needs, |reason| {
@@ -119,7 +120,7 @@ impl<'a> Conditions<'a> {
         first
     }
 
-    /// All that is in the way.
+    /// Returns all reasons why the task does not fit on the instance.
     pub fn reasons(&self, situation: &Situation<'_>, needs: &Requirements) -> Vec<Reason> {
         let mut reasons = Vec::new();
         let _ = self.each(situation, needs, |reason| {
@@ -129,7 +130,8 @@ impl<'a> Conditions<'a> {
         reasons
     }
 
-    /// Whether the instance is one that such tasks are meant for, however much is free on it.
+    /// Returns whether the instance matches the task's attributes, architecture, `memberOf` constraints and subnets,
+    /// regardless of its free resources.
     pub fn match_instance(&self, view: &State, instance: &ContainerInstance) -> bool {
         let situation = Situation::of(view, instance);
         self.attributes.iter().all(|name| instance.has_attribute(name))
@@ -139,7 +141,7 @@ impl<'a> Conditions<'a> {
             && !self.lacks_vpcs(&situation)
     }
 
-    /// Whether the task is to be in a created VPC, which the instance's agent is too old to isolate.
+    /// Returns whether the task needs a user-created VPC, which the instance's agent is too old to isolate.
     fn lacks_vpcs(&self, situation: &Situation<'_>) -> bool {
         !self.subnets.is_empty()
             && !situation.instance.has_attribute(VPC_CAPABILITY)
@@ -152,7 +154,8 @@ impl<'a> Conditions<'a> {
         self.subnets.is_empty() || self.subnets.iter().any(includes)
     }
 
-    /// Runs the conditions in ECS's order: state and resources first, then constraints.
+    /// Checks the conditions in ECS's order (state and resources first, then constraints) and calls `refuse` for each
+    /// one that fails.
     fn each(
         &self,
         situation: &Situation<'_>,
@@ -219,7 +222,7 @@ fn holds(expression: Option<&Expression>, situation: &Situation<'_>) -> bool {
 // === impl Situation ===
 
 impl<'a> Situation<'a> {
-    /// An instance as the view has it, for a task of which no other is counted.
+    /// Returns the instance's load as recorded in the view, counting no tasks of the same service or task group.
     pub fn of(view: &'a State, instance: &'a ContainerInstance) -> Self {
         Self {
             view,
@@ -244,7 +247,7 @@ impl expression::Instance for Situation<'_> {
     }
 
     fn has_group(&self, test: &dyn Fn(&str) -> bool) -> bool {
-        // Groups are their cluster's; another may have tasks here as well.
+        // Task groups are scoped to a cluster, and another cluster may also have tasks on this instance.
         let own = |task: &&Arc<Task>| !task.is_stopped() && task.cluster == self.instance.cluster;
         let mut on_it = self.view.tasks_on(self.instance.id).filter(own);
         self.placed_group.is_some_and(test) || on_it.any(|task| test(&task.group))

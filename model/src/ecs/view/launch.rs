@@ -1,4 +1,5 @@
-//! Where the tasks of a deployment or a task set run: launch type, capacity provider strategy and placement rules.
+//! Determines where the tasks of a deployment or a task set run: launch type, capacity provider strategy and placement
+//! rules.
 
 use std::borrow::Cow;
 
@@ -17,16 +18,16 @@ use crate::ecs::service::task_set::TaskSet;
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// See the module.
+/// The launch type, capacity provider strategy and placement rules of a deployment or a task set.
 pub(crate) struct Launching<'a> {
     pub(crate) is_fargate: bool,
-    /// Empty with a launch type.
+    /// The capacity provider strategy. Empty if a launch type is used instead.
     pub(crate) strategy: &'a [pb::CapacityProviderStrategyItem],
-    /// Without the constraint of a provider.
+    /// The placement rules, without the constraint of a capacity provider.
     rules: Cow<'a, PlacementRules>,
 }
 
-/// The placement rules of a service after a rollback to this revision.
+/// Returns the placement rules that a service has after a rollback to `revision`.
 pub(crate) fn reverted_rules<'a>(
     service: &'a Service,
     revision: &Wire<pb::Service>,
@@ -38,14 +39,14 @@ pub(crate) fn reverted_rules<'a>(
     let mut rules = if fargate::is_of(&spec) {
         fargate::rules()
     } else {
-        // They were valid when they were stored.
+        // Parsing does not fail, because the constraints and strategies were validated before they were stored.
         parse::rules(&spec.placement_constraints, &spec.placement_strategy).unwrap_or_default()
     };
     rules.constraints.extend(subnet::constraint(spec.network_configuration.as_ref()));
     Cow::Owned(rules)
 }
 
-/// The placement rules of a task set.
+/// Returns the placement rules of a task set.
 pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
     let mut rules = if is_fargate_set(set) { fargate::rules() } else { service.placement.clone() };
     let of_service = service.spec.network_configuration.as_ref();
@@ -56,7 +57,7 @@ pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
     rules
 }
 
-/// The same rules, confined to the instances of a provider.
+/// Restricts `rules` to the instances of the capacity provider `pool`, if there is one.
 pub(crate) fn confined<'a>(
     mut rules: Cow<'a, PlacementRules>,
     pool: Option<&str>,
@@ -67,7 +68,7 @@ pub(crate) fn confined<'a>(
     rules
 }
 
-/// Records a new task's provider, and the launch type that follows from it.
+/// Records a new task's capacity provider, and the launch type that the provider implies.
 pub(crate) fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
     let Some(provider) = provider else { return };
     let mut spec = task.spec.as_ref().map(Wire::to_owned_message).unwrap_or_default();
@@ -78,7 +79,7 @@ pub(crate) fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
     task.spec = Some(Wire::new(spec));
 }
 
-/// Whether an instance belongs to the provider `pool`. Without a provider, every instance does.
+/// Returns whether an instance belongs to the capacity provider `pool`. Every instance matches `None`.
 pub(crate) fn is_in_pool(instance: &ContainerInstance, pool: Option<&str>) -> bool {
     pool.is_none() || instance.attribute(capacity_provider::ATTRIBUTE) == pool
 }
@@ -96,7 +97,7 @@ fn task_set(service: &Service, id: DeploymentId) -> Option<&TaskSet> {
 // === impl Launching ===
 
 impl<'a> Launching<'a> {
-    /// That of a deployment or a task set.
+    /// Returns the launch settings of the deployment or task set `id`.
     pub(crate) fn of(view: &State, service: &'a Service, id: DeploymentId) -> Self {
         let (is_fargate, rules) = match task_set(service, id) {
             Some(set) => (is_fargate_set(set), Cow::Owned(rules_of_set(service, set))),
@@ -111,7 +112,7 @@ impl<'a> Launching<'a> {
         Self { is_fargate, strategy, rules }
     }
 
-    /// The strategy alone.
+    /// Returns the capacity provider strategy of the deployment or task set `id`.
     pub(crate) fn strategy_of(
         service: &'a Service,
         id: DeploymentId,
@@ -122,7 +123,8 @@ impl<'a> Launching<'a> {
         }
     }
 
-    /// The providers that have instances of their own, or a single `None` for all instances.
+    /// Returns the strategy's user-created capacity providers, which have their own instances. If it has none, returns
+    /// a single `None`, which stands for all instances.
     pub(crate) fn pools(&self) -> Vec<Option<&'a str>> {
         if capacity_provider::is_custom(self.strategy) {
             self.strategy.iter().map(|item| Some(item.capacity_provider())).collect()
@@ -131,7 +133,7 @@ impl<'a> Launching<'a> {
         }
     }
 
-    /// The rules for a task of one of [`Self::pools`].
+    /// Returns the placement rules for a task in `pool`, which is one of [`Self::pools`].
     pub(crate) fn rules(&self, pool: Option<&str>) -> Cow<'a, PlacementRules> {
         confined(self.rules.clone(), pool)
     }

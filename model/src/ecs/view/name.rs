@@ -1,4 +1,4 @@
-//! References to resources: short names, ids and ARNs, and the rules for names.
+//! Parses and resolves references to ECS resources (short names, ids and ARNs), and defines the rules for names.
 
 use std::sync::Arc;
 
@@ -9,19 +9,19 @@ use crate::ecs::cluster::Cluster;
 use crate::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
 use crate::state::State;
 
-/// The cluster of a request that names none.
+/// The cluster that is used when a request does not name one.
 pub const DEFAULT_CLUSTER: &str = "default";
 
-/// Longest name of a cluster, service, family or container.
+/// The maximum length of a cluster, service, family or container name.
 pub const NAME_LENGTH: usize = 255;
 
-/// Whether a text can be the name of a cluster, service, family or container.
+/// Returns whether `text` is a valid cluster, service, family or container name.
 pub fn is_name(text: &str) -> bool {
     (1..=NAME_LENGTH).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }
 
-/// The cluster that a name or an ARN means; `default` when there is none.
+/// Parses a cluster name or ARN. An absent or empty reference means the cluster `default`.
 pub fn cluster(reference: Option<&str>, view: &State) -> Result<ClusterName, ApiError> {
     let text = reference.filter(|text| !text.is_empty()).unwrap_or(DEFAULT_CLUSTER);
     check_scope(text, view)?;
@@ -30,13 +30,13 @@ pub fn cluster(reference: Option<&str>, view: &State) -> Result<ClusterName, Api
     if is_name(name) { Ok(ClusterName::new(name)) } else { Err(bad_name("cluster name", name)) }
 }
 
-/// The name of a cluster to make; `default` when there is none.
+/// Validates the name of a new cluster. An absent or empty name means `default`.
 pub fn new_cluster(name: Option<&str>) -> Result<ClusterName, ApiError> {
     let name = name.filter(|text| !text.is_empty()).unwrap_or(DEFAULT_CLUSTER);
     if is_name(name) { Ok(ClusterName::new(name)) } else { Err(bad_name("cluster name", name)) }
 }
 
-/// The ACTIVE cluster that a request is about.
+/// Returns the cluster that a request refers to, or an error if the cluster is missing or not ACTIVE.
 pub fn active_cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Cluster, ApiError> {
     let name = cluster(reference, view)?;
     let missing = || match view.cluster(&name) {
@@ -46,7 +46,7 @@ pub fn active_cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<&'
     view.active_cluster(&name).ok_or_else(missing)
 }
 
-/// The service that a name or an ARN, short or long, means in a cluster.
+/// Parses a service name, or a service ARN in the short or long format, into the key of a service in `cluster`.
 pub fn service(reference: &str, cluster: &ClusterName, view: &State) -> Result<ServiceKey, ApiError> {
     check_scope(reference, view)?;
     let name = in_cluster("service", reference, cluster)?;
@@ -56,7 +56,7 @@ pub fn service(reference: &str, cluster: &ClusterName, view: &State) -> Result<S
     Ok(ServiceKey { cluster: cluster.clone(), name: ServiceName::new(name) })
 }
 
-/// The task that an id or an ARN, short or long, means in a cluster.
+/// Parses a task id, or a task ARN in the short or long format. A long ARN must name `cluster`.
 pub fn task(reference: &str, cluster: &ClusterName, view: &State) -> Result<TaskId, ApiError> {
     check_scope(reference, view)?;
     let id = in_cluster("task", reference, cluster)?;
@@ -64,7 +64,7 @@ pub fn task(reference: &str, cluster: &ClusterName, view: &State) -> Result<Task
     hexadecimal(id).parse().map_err(|_| ApiError::invalid(format!("Invalid task identifier: {id}.")))
 }
 
-/// The container instance that an id or an ARN, short or long, means in a cluster.
+/// Parses a container instance id, or its ARN in the short or long format. A long ARN must name `cluster`.
 pub fn instance(reference: &str, cluster: &ClusterName, view: &State) -> Result<InstanceId, ApiError> {
     check_scope(reference, view)?;
     let id = in_cluster("container-instance", reference, cluster)?;
@@ -73,16 +73,16 @@ pub fn instance(reference: &str, cluster: &ClusterName, view: &State) -> Result<
     hexadecimal(id).parse().map_err(malformed)
 }
 
-/// What a reference to a task definition means.
+/// A parsed reference to a task definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DefinitionReference {
     /// The latest ACTIVE revision of a family.
     Latest(Family),
-    /// One revision.
+    /// A specific revision of a family.
     Exactly(TaskDefinitionKey),
 }
 
-/// Reads `family`, `family:revision` or an ARN; says nothing about whether there is such a thing.
+/// Parses `family`, `family:revision` or a task definition ARN. Does not check that the task definition exists.
 pub fn definition_reference(reference: &str, view: &State) -> Result<DefinitionReference, ApiError> {
     check_scope(reference, view)?;
     let malformed = || {
@@ -107,8 +107,8 @@ pub fn definition_reference(reference: &str, view: &State) -> Result<DefinitionR
     }
 }
 
-/// The task definition that `family`, `family:revision` or an ARN means, whatever its status; a family alone means
-/// its latest ACTIVE revision.
+/// Looks up the task definition that `family:revision` or an ARN refers to, whatever its status. A family alone
+/// resolves to its latest ACTIVE revision.
 pub fn task_definition<'a>(
     reference: &str,
     view: &'a State,
@@ -121,7 +121,7 @@ pub fn task_definition<'a>(
     })
 }
 
-/// The ACTIVE task definition that new tasks are to run.
+/// Looks up the task definition for new tasks. Returns an error unless it exists and is ACTIVE.
 pub fn usable_task_definition<'a>(
     reference: Option<&str>,
     view: &'a State,
@@ -138,12 +138,13 @@ pub fn usable_task_definition<'a>(
     }
 }
 
-/// Refuses the ARN of something in another region or account: what has its name here is something else.
+/// Rejects an ARN of another region or account, because a local resource with the same name is a different resource.
 pub fn check_scope(reference: &str, view: &State) -> Result<(), ApiError> {
     view.scope().check(reference).map_err(|elsewhere| ApiError::invalid(elsewhere.to_string()))
 }
 
-/// The last part of a reference, if its ARN, when it has a cluster in it, has this one. A short name stays as it is.
+/// Returns the name or id at the end of an ARN, or a short name unchanged. Returns an error if the ARN names a cluster
+/// other than `cluster`.
 fn in_cluster<'a>(kind: &str, reference: &'a str, cluster: &ClusterName) -> Result<&'a str, ApiError> {
     let wrong_kind =
         |_| ApiError::invalid(format!("Invalid identifier: {reference} is not the ARN of a {kind}."));
@@ -167,7 +168,7 @@ fn bad_name(what: &str, name: &str) -> ApiError {
     )
 }
 
-/// Ids have 32 hexadecimal digits; before 2018 they were UUIDs.
+/// Checks the length of an id. Ids have 32 hexadecimal digits, but before 2018 ECS used UUIDs of 36 characters.
 fn check_id_length(what: &str, id: &str) -> Result<(), ApiError> {
     match id.len() {
         32 | 36 => Ok(()),

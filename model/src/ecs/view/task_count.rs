@@ -1,10 +1,10 @@
-//! How many tasks run: what every count that people are shown goes by.
+//! Counts running and pending tasks. Every task count that users see comes from this module.
 //!
-//! A task counts where it is known to be, on an instance that answers. What became of one on a lost instance nobody knows,
-//! so it counts until another has its place, and never beside that one: it does while its service has fewer tasks than it
-//! wants and has started none for it since the loss. One that no service wants gets no successor, and goes on counting.
+//! A task on a connected instance always counts. The state of a task on a lost instance is unknown, so it counts until
+//! it is replaced, and never together with its replacement. That is, it counts while its service is below the desired
+//! count and has started no replacement since the loss. A standalone task gets no replacement, so it keeps counting.
 //!
-//! When the instance is back its tasks are known to run and count again, however many that makes.
+//! When the instance reconnects, its tasks are known to run and count again, even if that exceeds the desired count.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,18 +19,18 @@ use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
-/// Tasks that should run.
+/// Counts of the tasks whose desired status is RUNNING.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Those that run.
+    /// The number of running tasks.
     pub running: u32,
-    /// Those on their way to.
+    /// The number of tasks that are still starting.
     pub pending: u32,
-    /// Those on lost instances, whether or not they count above.
+    /// The number of tasks on lost instances, whether or not they also count as `running` or `pending`.
     pub lost: u32,
 }
 
-/// The tasks of a service, by deployment.
+/// Counts the tasks of a service, by deployment.
 pub fn of_service(view: &State, service: &Service) -> BTreeMap<DeploymentId, Tally> {
     let mut tallies: BTreeMap<DeploymentId, Tally> = BTreeMap::new();
     let mut is_any_lost = false;
@@ -53,7 +53,8 @@ pub fn of_service(view: &State, service: &Service) -> BTreeMap<DeploymentId, Tal
     tallies
 }
 
-/// The tasks on instances. These count their own, so only those of lost ones are looked at, and the services they are of.
+/// Counts the tasks on `instances`. Each instance stores its own counts, so only the tasks on lost instances, and their
+/// services, are inspected.
 pub fn of_instances<'a>(
     view: &State,
     instances: impl IntoIterator<Item = &'a Arc<ContainerInstance>>,
@@ -81,7 +82,7 @@ pub fn of_instances<'a>(
     tally
 }
 
-/// The tasks of a cluster: those of Fargate, and all others.
+/// Counts the tasks of a cluster. Returns the counts of Fargate tasks and of all other tasks, in that order.
 pub fn of_cluster(view: &State, cluster: &ClusterName) -> (Tally, Tally) {
     let (mut fargate, mut others, mut services) = (Tally::default(), Tally::default(), BTreeSet::new());
     let mut add = |task: &Task| if fargate::is_one(task) { &mut fargate } else { &mut others }.add(task);
@@ -99,11 +100,11 @@ pub fn of_cluster(view: &State, cluster: &ClusterName) -> (Tally, Tally) {
     (fargate, others)
 }
 
-/// Lost tasks of a service whose places nobody else has.
+/// Returns a service's tasks on lost instances that have not been replaced.
 fn unreplaced<'a>(view: &'a State, service: &Service) -> Vec<&'a Task> {
     let tasks: Vec<&Task> = view.tasks_of(&service.key).map(|task| &**task).collect();
     match service.controller {
-        // It wants one where it can, and nothing of an instance that is lost.
+        // A DAEMON service wants one task per available instance, so its tasks on lost instances never count.
         Controller::Ecs if service.is_daemon() => Vec::new(),
         Controller::Ecs => unreplaced_among(view, &tasks, service.desired_count),
         Controller::External => {
@@ -117,7 +118,8 @@ fn unreplaced<'a>(view: &'a State, service: &Service) -> Vec<&'a Task> {
     }
 }
 
-/// The same among tasks, stopped ones included, of which there are to be so many.
+/// Returns the tasks on lost instances that have not been replaced, at most as many as are missing from `desired`.
+/// `tasks` must include stopped tasks, which may have been replacements.
 fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&'a Task> {
     let wanted = tasks.iter().copied().filter(|task| is_wanted(task));
     let (mut lost, mut there): (Vec<(Timestamp, &Task)>, usize) = (Vec::new(), 0);
@@ -131,9 +133,9 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     if vacant == 0 {
         return Vec::new();
     }
-    // A task has the place of one that was lost before it was started. Those that were lost last have the fewest to choose
-    // from, so they choose first; of those lost together the ones that run are left. What was lost in the moment in which it
-    // was started has nobody's place.
+    // A task can replace one that was lost before the task was started. The most recently lost tasks have the fewest
+    // possible replacements, so they are matched first. Among tasks lost at the same time, the running ones are matched
+    // last. A task that was lost at the moment it was started replaces no other task.
     lost.sort_by_key(|(at, task)| (Reverse(*at), task.observed.last_status));
     let started = tasks.iter().filter(|task| lost_at(view, task) != Some(task.created_at));
     let mut starts: Vec<Timestamp> = started.map(|task| task.created_at).collect();
@@ -147,12 +149,12 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     lost.into_iter().rev().take(vacant).map(|(_, task)| task).collect()
 }
 
-/// Whether it should run, and does or is about to.
+/// Returns whether a task should run and is running or pending.
 fn is_wanted(task: &Task) -> bool {
     task.is_running() || task.is_pending()
 }
 
-/// Since when the instance of a task is lost, if it is.
+/// Returns the time at which a task's instance was lost, or `None` if it is not lost.
 fn lost_at(view: &State, task: &Task) -> Option<Timestamp> {
     view.instance(task.instance).filter(|instance| !instance.connected).map(|instance| instance.connected_at)
 }

@@ -1,9 +1,9 @@
-//! Which proxy has each address that a load balancer has to itself.
+//! Plans which proxy holds each virtual IP of a load balancer.
 //!
-//! An address stays where it is as long as its proxy is there, since a move cuts connections. One whose proxy is lost goes to that which has the
-//! fewest.
+//! An address stays with its proxy as long as that proxy is live, because moving it breaks connections. If the proxy is
+//! lost, the address moves to the proxy that holds the fewest addresses.
 
-// The type of an address, which is in `core` because it does no IO.
+// `Ipv4Addr` is imported from `core`, not `std::net`, because the model does no I/O.
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
@@ -13,20 +13,20 @@ use crate::elbv2::address::Holder;
 use crate::plan::Plan;
 use crate::state::State;
 
-/// A proxy that was heard of at this moment.
+/// A proxy that is currently live.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Live {
-    /// Its id.
+    /// The proxy's id.
     pub proxy: String,
-    /// The name of its host.
+    /// The name of the proxy's host.
     pub host: String,
-    /// The id that it had before it was restarted.
+    /// The id that the proxy had before it was restarted.
     pub predecessor: String,
-    /// Whether it may give addresses to its host.
+    /// Whether the proxy is allowed to add virtual IPs to its host.
     pub can_hold: bool,
 }
 
-/// Plans for a region.
+/// Plans the assignment of a region's virtual IPs to the live `proxies`.
 pub fn plan(view: &State, proxies: &[Live]) -> Plan {
     let mut plan = Plan::default();
     let mut held: BTreeMap<&str, usize> = BTreeMap::new();
@@ -83,7 +83,8 @@ mod tests {
         state.apply(state.revision() + 1, &entry).reply.expect("it is applied");
     }
 
-    /// Carries out what is planned, until nothing is; who has which address then.
+    /// Applies planned commands until the plan is empty. Returns the last octet of each address with the id of the
+    /// proxy that holds it.
     fn settled(state: &mut Installation, proxies: &[Live]) -> Vec<(u8, String)> {
         for _ in 0..3 {
             for command in plan(state, proxies).commands {

@@ -1,17 +1,18 @@
-//! Chooses the proxies that check a target group, by consistent hashing with one ring for each zone.
+//! Chooses the proxies that run a target group's health checks, by consistent hashing with one ring for each zone.
 //!
-//! A proxy that joins or leaves changes only the groups that it gets or had, unless it is the first or last of its zone.
+//! A proxy that joins or leaves affects only the groups that it gains or loses, unless it is the first or last proxy of
+//! its zone.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-/// The checkers of a group. Three tolerate one that is wrong.
+/// The number of proxies that check each target group. With three, the majority tolerates one wrong result.
 pub const CHECKERS: usize = 3;
 
-/// The proxies of a region.
+/// The consistent hash rings of a region's proxies, one for each zone.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rings {
-    /// For each zone, the position and the id of its proxies, sorted.
+    /// The ring position and id of each proxy, sorted and grouped by zone.
     zones: BTreeMap<String, Vec<(u64, String)>>,
 }
 
@@ -24,7 +25,8 @@ fn hash(value: impl Hash) -> u64 {
 // === impl Rings ===
 
 impl Rings {
-    /// Takes the id, host name and zone of each proxy. The host name gives the position, so a restarted proxy gets its groups back.
+    /// Builds the rings from each proxy's id, host name and zone. The ring position depends on the host name, so a
+    /// restarted proxy gets its groups back.
     pub fn new<'a>(proxies: impl Iterator<Item = (&'a str, &'a str, &'a str)>) -> Self {
         let mut zones: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (id, host, zone) in proxies {
@@ -34,7 +36,7 @@ impl Rings {
         Self { zones }
     }
 
-    /// The ids of a group's checkers, sorted. They are in as many zones as possible.
+    /// Returns the sorted ids of the proxies that check a target group. They are spread over as many zones as possible.
     pub fn checkers(&self, group: &str) -> Vec<String> {
         let position = hash(group);
         let mut zones: Vec<_> = self.zones.iter().collect();
@@ -57,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    /// Proxy `n` is in zone `n % zones`.
+    /// Builds test rings in which proxy `n` is in zone `n % zones`.
     fn rings(proxies: usize, zones: usize) -> Rings {
         let names: Vec<_> = (0..proxies).map(|n| (n.to_string(), (n % zones).to_string())).collect();
         Rings::new(names.iter().map(|(id, zone)| (id.as_str(), id.as_str(), zone.as_str())))
@@ -88,7 +90,7 @@ mod tests {
                 moved += added.len();
                 new.into_iter().for_each(|id| *load.entry(id).or_default() += 1);
             }
-            // The mean is 30.
+            // A proxy checks 30 groups on average, so 300 is a generous bound.
             assert!(moved < 300 && load.values().all(|groups| *groups < 300), "{moved} {load:?}");
         }
     }

@@ -1,10 +1,12 @@
-//! Turns the reports of proxies into verdicts on targets, and those into the health of tasks.
+//! Turns the proxies' health reports into verdicts on targets, and those verdicts into the load balancer status of
+//! tasks.
 //!
-//! A new task counts once its checkers find it healthy. A task that is to stop is released once every live proxy has dropped it and has no
-//! request there, and its DNS records have expired. Until then its agent is not told.
+//! A new task counts as healthy once its checkers find it healthy. A task that is due to stop is released once every
+//! live proxy has removed it and has no requests in flight to it, and its DNS records have expired. Its agent is not
+//! told to stop it until then.
 //!
-//! A round looks only at the groups and services that have changed. What the planner remembers is a cache: a new one comes to the same
-//! decisions.
+//! A planning round inspects only the target groups and services that have changed. The planner's own state is only a
+//! cache: a new planner makes the same decisions.
 
 use core::net::SocketAddrV4;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,43 +32,45 @@ use crate::plan::Plan;
 use crate::servicediscovery::view::dns::LONGEST_TTL;
 use crate::state::State;
 
-/// For how long somebody may still come who asked for a name before its task left it: an answer is remembered, and it takes a moment until all
-/// agents give others.
+/// How long clients may still connect to a task after it was removed from DNS: the longest TTL, plus one second for the
+/// change to reach all agents.
 const MEMORY: Duration = LONGEST_TTL.saturating_add(Duration::from_secs(1));
 
-/// Verdicts in one note, and notes in one command. With the longest reasons, a command has about 1 MiB.
+/// The maximum number of verdicts in one `HealthNote`. Together with `NOTES_PER_COMMAND`, it limits a command to about
+/// 1 MiB, even with the longest failure reasons.
 const VERDICTS_PER_NOTE: usize = 200;
 const NOTES_PER_COMMAND: usize = 16;
 
-/// The planner of one region.
+/// The target health planner of one region.
 #[derive(Debug, Default)]
 pub struct Planner {
-    /// Its input besides the view.
+    /// The proxies' health reports, which are the planner's only input besides the view.
     pub votes: Votes,
     members: Members,
     rings: Rings,
     has_verdicts: bool,
-    /// What had a command or a draining task in the last round, and so is looked at again.
+    /// The target groups (and, in `services`, the services) to inspect again, because they had a command or a draining
+    /// task in the last round.
     groups: BTreeSet<String>,
     services: BTreeSet<ServiceKey>,
-    /// For each draining task, a revision at which it was no longer in the routing table.
+    /// For each draining task, a state revision at which the task had already left the routing table.
     draining: BTreeMap<TaskId, Revision>,
 }
 
-/// What one round knows of the proxies.
+/// The context of one planning round, including how up to date the proxies' routing tables are.
 struct Round<'a> {
     planner: &'a Planner,
     view: &'a State,
-    /// The oldest table of any live proxy that acknowledges updates.
+    /// The lowest routing table revision among the live proxies that acknowledge updates.
     acknowledged: Revision,
-    /// The proxies that get whole tables.
+    /// The ids of the older proxies that receive whole routing tables instead of incremental updates.
     whole: Vec<&'a str>,
 }
 
 // === impl Planner ===
 
 impl Planner {
-    /// Plans for the region of `view`. `level` is the feature level of the cluster.
+    /// Plans the target health changes for the region of `view`. `level` is the installation's feature level.
     pub fn plan(&mut self, view: &State, level: u32, now: Timestamp) -> Plan {
         let (groups, mut services) = self.due(view, level);
         let mut plan = Plan::default();
@@ -98,7 +102,8 @@ impl Planner {
         plan
     }
 
-    /// One report for each target that a proxy checks or drains, sorted by the ARN of the group. An empty `arn` selects all groups.
+    /// Returns one report for each target that a proxy checks or drains, sorted by target group ARN. An empty `arn`
+    /// selects all groups.
     pub fn summary(&self, arn: &str) -> Vec<wire::TargetReport> {
         let (view, mut all) = (&self.members.view, Vec::new());
         let groups = self.votes.groups.range(arn.to_owned()..);
@@ -126,12 +131,12 @@ impl Planner {
         all
     }
 
-    /// Whether a group had a listener or running tasks in the last round.
+    /// Returns whether a target group had a listener or running tasks in the last planning round.
     pub fn is_served(&self, group: &str) -> bool {
         self.members.is_used(group) || self.members.services(group).next().is_some()
     }
 
-    /// The groups and services that this round has to look at.
+    /// Returns the target groups and services that this planning round must inspect.
     fn due(&mut self, view: &State, level: u32) -> (BTreeSet<String>, BTreeSet<ServiceKey>) {
         let mut touched = self.members.update(view);
         touched.groups.append(&mut self.groups);
@@ -155,7 +160,7 @@ impl Planner {
         (touched.groups, touched.services)
     }
 
-    /// What has to change in the stored health of a group.
+    /// Returns the changes to a target group's stored checkers and verdicts, or `None` if they are up to date.
     fn note(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<HealthNote> {
         let stored = view.elb().health(&group.name);
         let mut checkers = self.rings.checkers(arn);
@@ -235,7 +240,8 @@ impl<'a> Round<'a> {
         round
     }
 
-    /// `since` is a revision at which the task was no longer in the routing table.
+    /// Returns whether a draining task may now be stopped. `since` is a revision at which the task had already left the
+    /// routing table.
     fn is_released(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
         let places = places(self.view, service, task);
         let is_reported =
@@ -246,7 +252,7 @@ impl<'a> Round<'a> {
         !is_remembered && (is_drained || waited >= patience(self.view, &places))
     }
 
-    /// The health of a running task. `None` while it is undecided.
+    /// Returns the load balancer health of a running task, or `None` while it is undecided.
     fn health(&self, service: &Service, task: &Task) -> Option<Standing> {
         if !task.is_running() {
             return None;
@@ -255,14 +261,14 @@ impl<'a> Round<'a> {
         if places.is_empty() {
             return is_found(service, task).then_some(Standing::Healthy);
         }
-        // Without proxies, nobody sends requests that could fail.
+        // With no live proxies, the task receives no requests that could fail, so it counts as healthy.
         if self.planner.votes.is_empty() {
             return Some(Standing::Healthy);
         }
         if service.has_aliases() {
             self.keep_decisive(&mut places, task);
         }
-        // Nobody checks the groups of Service Connect, or those of a deleted load balancer.
+        // No proxy checks the target groups of Service Connect or of a deleted load balancer, so leave them out.
         places.retain(|(arn, _)| self.planner.members.is_used(arn));
         let results: Vec<Option<bool>> = places.iter().map(|place| self.is_healthy(place, task)).collect();
         if results.contains(&Some(false)) {
@@ -271,7 +277,8 @@ impl<'a> Round<'a> {
         (!results.contains(&None)).then_some(Standing::Healthy)
     }
 
-    /// Only a stored verdict counts, so that it is in every table before the removal of the task that this one replaces.
+    /// Returns whether one target of a task is healthy, or `None` while that is undecided. Where verdicts are stored,
+    /// only a stored verdict counts, so that it reaches every routing table before the replaced task is removed.
     fn is_healthy(&self, (arn, address): &Place, task: &Task) -> Option<bool> {
         let (planner, view) = (self.planner, self.view);
         let is_healthy = if planner.has_verdicts {
@@ -280,7 +287,7 @@ impl<'a> Round<'a> {
         } else {
             planner.decide(&planner.rings.checkers(arn), arn, *address)?.is_ok()
         };
-        // Proxies that follow no verdicts use the target only after their own check.
+        // Older proxies ignore stored verdicts and use a target only after their own check, so wait for that check too.
         let has_checked = |id: &&str| {
             let result = planner.votes.ballot(arn, *address).and_then(|ballot| ballot.get(*id));
             result.is_some_and(|(health, _)| *health != TargetHealth::Initial)
@@ -288,8 +295,9 @@ impl<'a> Round<'a> {
         (!is_healthy || self.whole.iter().all(has_checked)).then_some(is_healthy)
     }
 
-    /// Keeps the ports that decide the health of a Compose task. Files often publish ports on which nothing listens, so one healthy port
-    /// excuses the other TCP ports. UDP ports have no check.
+    /// Reduces `places` to the ports that decide the health of a Compose task. Compose files often publish ports on
+    /// which nothing listens, so once one port is healthy, the other TCP ports are ignored. UDP ports have no health
+    /// check.
     fn keep_decisive(&self, places: &mut Vec<Place>, task: &Task) {
         let view = self.view;
         let protocol = |place: &Place| {
@@ -306,7 +314,8 @@ fn is_found(service: &Service, task: &Task) -> bool {
     !service.registries_of(task).is_empty() || !service.connected_of(task).is_empty() || service.has_aliases()
 }
 
-/// How long a task that is to stop may go on with its requests: the longest that any of its target groups allows.
+/// Returns how long a stopping task has to finish its requests: the longest deregistration delay among its target
+/// groups.
 fn patience(view: &State, places: &[Place]) -> Duration {
     let groups = places.iter().filter_map(|(arn, _)| view.elb().group(arn, view.scope()));
     let delays = groups.map(|group| group.attributes().number(DEREGISTRATION_DELAY));

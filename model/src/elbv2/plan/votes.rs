@@ -1,4 +1,5 @@
-//! What the proxies of a region have reported, indexed by target, and the rule by which their checks decide.
+//! The health check results that a region's proxies have reported, indexed by target, and the majority rule that turns
+//! them into a verdict.
 
 use core::net::SocketAddrV4;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,40 +10,43 @@ use wire::TargetHealth;
 
 use crate::core::id::Revision;
 
-/// A proxy, apart from its targets.
+/// The status that a proxy reports about itself, without its target health results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proxy {
-    /// The name of its host.
+    /// The name of the proxy's host.
     pub host: String,
-    /// Its table has every change up to this revision.
+    /// The state revision up to which the proxy's routing table includes every change.
     pub revision: Revision,
-    /// It checks every target, follows no verdicts and acknowledges no revision.
+    /// Whether this is an older proxy that receives whole routing tables. Such a proxy checks every target, ignores
+    /// stored verdicts and acknowledges no revision.
     pub has_whole_tables: bool,
-    /// It cannot apply an update, so it may not know the targets that it should check.
+    /// Whether the proxy failed to apply a routing update, and so may not know the targets that it should check.
     pub has_error: bool,
 }
 
-/// The result of each proxy that reports a target, by the proxy's id.
+/// The health check results for one target, keyed by the id of the reporting proxy.
 pub(super) type Ballot = BTreeMap<Arc<str>, (TargetHealth, String)>;
 
-/// See the module.
+/// The live proxies of a region and the health check results that they have reported.
 #[derive(Debug, Default)]
 pub struct Votes {
-    /// The live proxies. One that has not reported yet is `None`.
+    /// The live proxies, keyed by id. The value is `None` until the proxy has reported.
     pub(super) proxies: BTreeMap<Arc<str>, Option<Proxy>>,
-    /// By the ARN of the group.
+    /// The health check results, keyed by target group ARN and then by target address.
     pub(super) groups: BTreeMap<String, BTreeMap<SocketAddrV4, Ballot>>,
-    /// The groups in which each proxy may have a result.
+    /// For each proxy, the target groups in which it may have a result.
     reported: BTreeMap<Arc<str>, BTreeSet<String>>,
-    /// Groups whose results have changed since the last plan.
+    /// The target groups whose results have changed since the last plan.
     pub(super) changed: BTreeSet<String>,
-    /// Whether a proxy has joined, left or changed its kind since then.
+    /// Whether a proxy has joined, left, or changed `has_whole_tables` or `has_error` since the last plan.
     pub(super) has_new_roster: bool,
 }
 
-/// The decision of `count` checkers, of which some have not reported: `Ok` if healthy, or a reason. `None` without a majority.
+/// Returns the majority verdict of `count` checkers, some of which may not have reported: `Ok` if the target is
+/// healthy, or else the failure reason. Returns `None` if there is no majority.
 ///
-/// A tie counts as healthy. A passed check proves that the target works, while a failed one may be the fault of the proxy.
+/// A tie counts as healthy. A passed check proves that the target works, while a failed check may be the fault of the
+/// proxy.
 pub(super) fn majority<'a>(
     count: usize,
     results: impl Iterator<Item = &'a (TargetHealth, String)> + Clone,
@@ -58,7 +62,7 @@ pub(super) fn majority<'a>(
 // === impl Votes ===
 
 impl Votes {
-    /// Records that a proxy is live. Until it reports, no task finishes draining.
+    /// Records that a proxy is live. No task finishes draining until that proxy has reported.
     pub fn expect(&mut self, id: &str) {
         if !self.proxies.contains_key(id) {
             self.proxies.insert(id.into(), None);
@@ -66,7 +70,8 @@ impl Votes {
         }
     }
 
-    /// Records a proxy's report: all of its targets if `is_whole`, otherwise those that changed.
+    /// Records a proxy's health report, which lists all of its targets if `is_whole`, and otherwise only those that
+    /// changed.
     pub fn hear(&mut self, id: &str, proxy: Proxy, targets: &[wire::TargetReport], is_whole: bool) {
         let id = self.proxies.get_key_value(id).map_or_else(|| id.into(), |(id, _)| Arc::clone(id));
         let kind = (proxy.has_whole_tables, proxy.has_error);
@@ -82,7 +87,8 @@ impl Votes {
             let ballot = self.groups.entry(arn.clone()).or_default().entry(address).or_default();
             match target.health() {
                 TargetHealth::Unspecified => drop(ballot.remove(&id)),
-                // A whole report lists a replaced target that is still draining after its successor.
+                // A full report can list an address twice: first the new target, then the replaced one that is still
+                // draining. Keep the first.
                 _ if is_whole && ballot.contains_key(&id) => {}
                 health => drop(ballot.insert(Arc::clone(&id), (health, target.detail.clone()))),
             }
@@ -101,13 +107,13 @@ impl Votes {
         }
     }
 
-    /// Forgets a proxy that is no longer live.
+    /// Removes a proxy that is no longer live, together with its results.
     pub fn forget(&mut self, id: &str) {
         self.has_new_roster |= self.proxies.remove(id).is_some();
         self.withdraw(id);
     }
 
-    /// Whether no proxy is live.
+    /// Returns whether there are no live proxies.
     pub fn is_empty(&self) -> bool {
         self.proxies.is_empty()
     }
@@ -141,7 +147,7 @@ mod tests {
 
     #[test]
     fn half_of_the_checkers_prove_health_and_more_than_half_disprove_it() {
-        // One letter for each checker: healthy, unhealthy, initial, or no report.
+        // Each character is one checker's result: `h` healthy, `u` unhealthy, `i` initial, `-` no report.
         let rows = [
             ("", None),
             ("h", Some(true)),

@@ -1,4 +1,5 @@
-//! Actions: what is done with a request.
+//! Validates the actions of listeners and rules: forward, redirect and fixed-response, optionally preceded by JWT
+//! validation.
 
 use berth_proto::elb::v2 as pb;
 
@@ -9,22 +10,23 @@ use crate::elbv2::limits::GROUPS_PER_ACTION;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// Source: ELB API, `TargetGroupTuple.Weight`.
+/// The maximum weight of a target group in a forward action. Source: ELB API, `TargetGroupTuple.Weight`.
 const MOST_WEIGHT: i32 = 999;
-/// Source: ELB API, `TargetGroupStickinessConfig.DurationSeconds`.
+/// The allowed durations of target group stickiness, in seconds. Source: ELB API,
+/// `TargetGroupStickinessConfig.DurationSeconds`.
 const STICKY_S: std::ops::RangeInclusive<i32> = 1..=604_800;
-/// Source: ELB API, `RedirectActionConfig`.
+/// The maximum length of a redirect's host, path or query. Source: ELB API, `RedirectActionConfig`.
 const PART_LENGTH: usize = 128;
-/// Source: ELB API, `FixedResponseActionConfig`.
+/// The maximum length of a fixed response's body, in bytes. Source: ELB API, `FixedResponseActionConfig`.
 const BODY_LENGTH: usize = 1_024;
 const CONTENT_TYPES: [&str; 5] =
     ["text/plain", "text/css", "text/html", "application/javascript", "application/json"];
 
-/// What listeners of network load balancers speak.
+/// The listener protocols of Network Load Balancers.
 const PASSED_ON: [&str; 4] = ["TCP", "TLS", "UDP", "TCP_UDP"];
 
-/// Reads the actions of a rule or of a listener, as clients expect them back: the last says where a request goes, and one before it may say what
-/// that has to prove.
+/// Validates the actions of a rule or listener, and normalises them to the form that clients expect back. The last
+/// action routes the request, and a `jwt-validation` action may precede it.
 pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Result<Vec<pb::Action>, ApiError> {
     if let Some(other) =
         given.iter().find(|action| ["authenticate-oidc", "authenticate-cognito"].contains(&action.r#type()))
@@ -66,7 +68,7 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
     Ok(check.into_iter().chain([parsed]).collect())
 }
 
-/// Actions as clients expect them: stickiness is there also where it is off.
+/// Returns actions as the API returns them. Clients expect a stickiness configuration even when stickiness is disabled.
 pub fn shown(actions: &[pb::Action]) -> Vec<pb::Action> {
     let mut shown = actions.to_vec();
     for config in shown.iter_mut().filter_map(|action| action.forward_config.as_mut()) {
@@ -76,7 +78,8 @@ pub fn shown(actions: &[pb::Action]) -> Vec<pb::Action> {
     shown
 }
 
-/// Whether what comes to a listener can go to a target group. Source: ELB user guide, "Target groups for your Network Load Balancers".
+/// Returns whether a listener with the protocol `listener` can forward to a target group with the protocol `group`.
+/// Source: ELB user guide, "Target groups for your Network Load Balancers".
 fn may_forward(listener: &str, group: &str) -> bool {
     let allowed: &[&str] = match listener {
         "TCP" => &["TCP", "TCP_UDP"],
@@ -88,7 +91,8 @@ fn may_forward(listener: &str, group: &str) -> bool {
     allowed.contains(&group)
 }
 
-/// One target group by both of its members, several by the second alone.
+/// Validates a forward action. The result names a single target group in both `TargetGroupArn` and `ForwardConfig`, and
+/// several only in `ForwardConfig`.
 fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Action, ApiError> {
     let mut groups: Vec<(&str, i32)> = Vec::new();
     for tuple in action.forward_config.iter().flat_map(|config| &config.target_groups) {
@@ -144,7 +148,8 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
     Ok(pb::Action { target_group_arn, forward_config: Some(config), ..pb::Action::default() })
 }
 
-/// Nothing where it is not enabled, which is shown all the same.
+/// Validates an action's target group stickiness. Returns `None` if it is disabled, in which case [`shown`] adds a
+/// disabled configuration to responses.
 fn stickiness(action: &pb::Action) -> Result<Option<pb::TargetGroupStickinessConfig>, ApiError> {
     let config = action.forward_config.as_ref().and_then(|config| config.target_group_stickiness_config);
     let Some(config) = config.filter(|config| config.enabled()) else { return Ok(None) };
@@ -156,7 +161,8 @@ fn stickiness(action: &pb::Action) -> Result<Option<pb::TargetGroupStickinessCon
     Ok(Some(config))
 }
 
-/// What is not said stays as the client asked for it.
+/// Validates a redirect action. Omitted URL parts default to placeholders such as `#{host}`, which keep that part of
+/// the original request.
 fn redirect(action: &pb::Action) -> Result<pb::Action, ApiError> {
     let given = action.redirect_config.clone().unwrap_or_default();
     let part = |given: &Option<String>, default: &str| {

@@ -1,4 +1,5 @@
-//! Classic Load Balancers: creation, description, deletion and tags. Source of limits: ELB API (2012-06-01).
+//! Validates the requests that create, describe, delete and tag Classic Load Balancers. Source of limits: ELB API
+//! (2012-06-01).
 
 use berth_proto::classic::v1 as pb;
 use berth_proto::elb::v2 as elb;
@@ -22,10 +23,10 @@ pub mod listener;
 pub mod network;
 pub mod policy;
 
-/// Load balancers that one tagging request can name.
+/// The maximum number of load balancers in one tagging request.
 const TAGGED: usize = 20;
 
-/// The Classic Load Balancer of this name.
+/// Looks up a Classic Load Balancer by name, or returns a `LoadBalancerNotFound` error.
 pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiError> {
     view.elb().classic(name).ok_or_else(|| {
         ApiError::new(
@@ -35,7 +36,8 @@ pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiErro
     })
 }
 
-/// CreateLoadBalancer: its DNS name. Repeating the request changes nothing.
+/// Validates the Classic CreateLoadBalancer, and returns the load balancer's DNS name. Repeating the request changes
+/// nothing.
 pub fn create(
     request: &pb::CreateLoadBalancerRequest,
     view: &State,
@@ -74,7 +76,8 @@ pub fn create(
     Ok((dns_name, Some(edit.commit(view, admission)?)))
 }
 
-/// A new ordinary load balancer with the name, the network and the tags of the request.
+/// Builds the ELBv2 load balancer that implements a new Classic one, with the request's name, network settings and
+/// tags.
 fn underlying(
     request: &pb::CreateLoadBalancerRequest,
     view: &State,
@@ -99,7 +102,7 @@ fn underlying(
     Err(ApiError::new(Exception::DuplicateLoadBalancerName, text))
 }
 
-/// DescribeLoadBalancers.
+/// Returns the result of the Classic DescribeLoadBalancers.
 pub fn describe(
     request: &pb::DescribeLoadBalancersRequest,
     view: &State,
@@ -141,14 +144,15 @@ fn description(balancer: &LoadBalancer, view: &State, domain: &str) -> pb::LoadB
     }
 }
 
-/// DeleteLoadBalancer. Deleting one that does not exist succeeds.
+/// Validates the Classic DeleteLoadBalancer. Deleting a load balancer that does not exist succeeds.
 pub fn delete(
     request: &pb::DeleteLoadBalancerRequest,
     view: &State,
     admission: &mut Admission,
 ) -> Decided<()> {
     let Ok(balancer) = find(request.load_balancer_name(), view) else { return Ok(((), None)) };
-    // The target groups go with the listeners. Unlike the deletion, that step fails if a listener was added meanwhile.
+    // Remove the listeners first, which also deletes their target groups. Unlike deleting the load balancer, that step
+    // fails if a listener was added concurrently.
     let mut edit = Edit::of(balancer);
     edit.description.listener_descriptions.clear();
     let mut commands = edit.commands(view, admission)?;
@@ -156,7 +160,7 @@ pub fn delete(
     Ok(((), Some(Command::Together(commands))))
 }
 
-/// AddTags and RemoveTags.
+/// Validates AddTags and RemoveTags for Classic Load Balancers.
 pub fn change_tags(
     names: &[String],
     add: &[pb::Tag],
@@ -179,7 +183,7 @@ pub fn change_tags(
     Ok(((), Command::Together(commands)))
 }
 
-/// DescribeTags.
+/// Returns the result of DescribeTags for Classic Load Balancers.
 pub fn tags(names: &[String], view: &State) -> Result<Vec<pb::TagDescription>, ApiError> {
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
@@ -190,7 +194,7 @@ pub fn tags(names: &[String], view: &State) -> Result<Vec<pb::TagDescription>, A
     Ok(tagged(names, view)?.into_iter().map(describe).collect())
 }
 
-/// Each load balancer once.
+/// Looks up the load balancers that a tagging request names, without duplicates.
 fn tagged<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a LoadBalancer>, ApiError> {
     if !(1..=TAGGED).contains(&names.len()) {
         return Err(ApiError::invalid(format!(

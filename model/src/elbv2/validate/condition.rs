@@ -1,4 +1,4 @@
-//! Conditions of rules, and what rules make of requests.
+//! Validates the conditions of listener rules, and their transforms, which rewrite requests.
 
 use core::net::Ipv6Addr;
 
@@ -10,23 +10,24 @@ use crate::core::limits::REGEX_DEPTH;
 use crate::ec2::network::Block;
 use crate::elbv2::limits::{EXPRESSION_BYTES, VALUES_PER_RULE, WILDCARDS_PER_RULE};
 
-/// Characters of one value. Source: ELB API, `RuleCondition`.
+/// The maximum length of a condition value. Source: ELB API, `RuleCondition`.
 const VALUE_LENGTH: usize = 128;
-/// Characters of the name of a header, and of a method. Source: ELB API, `HttpHeaderConditionConfig`.
+/// The maximum length of a header name or an HTTP method. Source: ELB API, `HttpHeaderConditionConfig`.
 const NAME_LENGTH: usize = 40;
-/// Characters of an expression and of what takes the place of its match. Source: ELB API, `RewriteConfig`.
+/// The maximum length of a rewrite's regular expression, and of its replacement. Source: ELB API, `RewriteConfig`.
 const REWRITE_LENGTH: usize = 1_024;
-/// Of these a rule has one at most. Source: ELB API, `RuleCondition`.
+/// The condition fields that may appear at most once in a rule. Source: ELB API, `RuleCondition`.
 const ONCE: [&str; 4] = ["http-request-method", "host-header", "path-pattern", "source-ip"];
 
-/// What a condition names, whatever its field.
+/// The literal values and regular expressions that a condition matches, for any condition field.
 #[derive(Default)]
 struct Named {
     values: Vec<String>,
     expressions: Vec<String>,
 }
 
-/// Reads the conditions of a rule. Each has the member of its field then, which clients look into.
+/// Validates the conditions of a rule. Each returned condition has the configuration for its field set, such as
+/// `HostHeaderConfig`, because clients read it.
 pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition>, ApiError> {
     if given.is_empty() {
         return Err(ApiError::invalid("A condition must be specified"));
@@ -65,7 +66,7 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
                 pb::PatternConfig { values: named.values.clone(), regex_values: named.expressions.clone() };
             *if is_host { &mut parsed.host_header_config } else { &mut parsed.path_pattern_config } =
                 Some(shown);
-            // Clients of before there were configurations look here.
+            // Clients that predate the per-field configurations read `Values`.
             parsed.values.clone_from(&named.values);
             named
         }
@@ -129,7 +130,8 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
     Ok((parsed, named))
 }
 
-/// What is said in the condition itself, or in the configuration of its field.
+/// Returns the values and regular expressions of a host or path condition, from its `config` if set there, and
+/// otherwise from the condition itself.
 fn patterns(given: &pb::RuleCondition, config: Option<&pb::PatternConfig>) -> Named {
     let of = |own: &Vec<String>, configured: Option<&Vec<String>>| {
         configured.filter(|values| !values.is_empty()).unwrap_or(own).clone()
@@ -154,7 +156,7 @@ fn check(field: &str, named: &Named) -> Result<(), ApiError> {
     named.expressions.iter().try_for_each(|expression| check_expression(expression))
 }
 
-/// Proxies read it with the same library and the same bound.
+/// Checks that a regular expression compiles. Proxies compile it with the same library and the same size limit.
 fn check_expression(expression: &str) -> Result<(), ApiError> {
     let read = RegexBuilder::new(expression).size_limit(EXPRESSION_BYTES).nest_limit(REGEX_DEPTH).build();
     read.map(drop).map_err(|error| {
@@ -162,7 +164,7 @@ fn check_expression(expression: &str) -> Result<(), ApiError> {
     })
 }
 
-/// Reads what a rule makes of requests: one rewrite of the host, and one of path and query.
+/// Validates the transforms of a rule: at most one rewrite of the host, and one of the path and query.
 pub(super) fn transforms(given: &[pb::RuleTransform]) -> Result<Vec<pb::RuleTransform>, ApiError> {
     let mut parsed: Vec<pb::RuleTransform> = Vec::new();
     for transform in given {
@@ -193,7 +195,8 @@ pub(super) fn transforms(given: &[pb::RuleTransform]) -> Result<Vec<pb::RuleTran
     Ok(parsed)
 }
 
-/// As the names of headers are. Source: RFC 9110 section 5.6.2.
+/// Returns whether `name` is a valid HTTP header name (a token) within the length limit. Source: RFC 9110 section
+/// 5.6.2.
 fn is_token(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(is_allowed)

@@ -1,20 +1,22 @@
-//! The action that has requests prove something: a JSON web token. Source: ELB API, `JwtValidationActionConfig`.
+//! Validates the listener action that requires requests to carry a valid JSON Web Token. Source: ELB API,
+//! `JwtValidationActionConfig`.
 
 use berth_proto::elb::v2 as pb;
 
 use crate::core::error::{ApiError, Exception};
 
-/// How the action is called.
+/// The action's `Type` in the API.
 pub(super) const TYPE: &str = "jwt-validation";
 
-/// Characters of each text, and how many claims there are, and values of each.
+/// The maximum length of the JWKS URL, the issuer, and each claim name and value. `CLAIMS` limits both the number of
+/// claims and the number of values of each.
 const LENGTH: usize = 256;
 const CLAIMS: usize = 10;
 
-/// Those that are looked at anyway.
+/// The claims that are always validated, and so cannot be given as additional claims.
 const OWN: [&str; 4] = ["exp", "iss", "nbf", "iat"];
 
-/// Reads the action of a listener with this protocol.
+/// Validates a `jwt-validation` action for a listener with the given `protocol`, which must be HTTPS.
 pub(super) fn parse(action: &pb::Action, protocol: &str) -> Result<pb::Action, ApiError> {
     if protocol != "HTTPS" {
         let text = "An action of type jwt-validation can be specified for HTTPS listeners only";

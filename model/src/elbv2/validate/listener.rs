@@ -1,4 +1,4 @@
-//! Listeners.
+//! Validates the requests for load balancer listeners, their attributes and their certificates.
 
 use core::net::Ipv4Addr;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
 
-/// On a single machine, a load balancer of this age may still move to an address of its own. Terraform creates the listeners of
-/// all load balancers in parallel, so any of them can be the one that finds its port taken.
+/// On a single machine, a load balancer younger than this may still be moved to a loopback virtual IP when its port is
+/// taken. Terraform creates the listeners of all load balancers in parallel, so any of them can be the one that finds
+/// its port taken.
 const MOVABLE: Duration = Duration::from_secs(120);
 
-/// A load balancer by its name, and the id of one of its listeners.
+/// Identifies a listener: the name of its load balancer, and the listener's id.
 pub type Subject = (String, u64);
 
-/// CreateListener. The same call again changes nothing.
+/// Validates CreateListener. Repeating the request changes nothing.
 pub fn create(
     request: &pb::CreateListenerRequest,
     view: &State,
@@ -62,7 +63,8 @@ pub fn create(
     Ok(((next.name.clone(), id), Some(put_checked(next)?)))
 }
 
-/// The next generation of a load balancer, which has one more listener. Its certificate may still be to be issued: until then it answers nobody.
+/// Returns the next generation of `balancer`, with a new HTTP listener, or an HTTPS listener if `certificate` is given.
+/// The certificate need not be issued yet, but the listener serves no client until it is.
 pub(crate) fn open(
     balancer: &LoadBalancer,
     number: i32,
@@ -92,7 +94,7 @@ pub(crate) fn open(
     Ok(next)
 }
 
-/// DescribeListeners: each with its load balancer.
+/// Returns the result of DescribeListeners: a page of listeners, each with its load balancer.
 pub fn describe<'a>(
     request: &pb::DescribeListenersRequest,
     view: &'a State,
@@ -110,13 +112,13 @@ pub fn describe<'a>(
     paged(found, asked, |(balancer, listener)| format!("{} {:05}", balancer.name, listener.port))
 }
 
-/// The listener of an ARN, with its load balancer.
+/// Looks up a listener by its ARN, and returns it with its load balancer.
 pub(super) fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listener), ApiError> {
     let found = view.elb().listener(arn, view.scope()).filter(|(balancer, _)| balancer.classic.is_none());
     found.ok_or_else(|| ApiError::new(Exception::ListenerNotFound, "One or more listeners not found"))
 }
 
-/// ModifyListener. What is not given stays.
+/// Validates ModifyListener. Fields that the request omits are unchanged.
 pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Subject> {
     let (balancer, known) = find(request.listener_arn(), view)?;
     let port = request.port.map_or(Ok(known.port), |given| port(Some(given)))?;
@@ -126,7 +128,7 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Sub
     free(port, balancer, None, view)?;
     let mut wanted = known.spec.to_owned_message();
     if request.protocol.as_deref().is_some_and(|protocol| protocol != wanted.protocol()) {
-        // What belongs to TLS ends with it, and has to be said anew.
+        // Changing the protocol drops the TLS settings, so the request must specify them again.
         let default_actions = std::mem::take(&mut wanted.default_actions);
         wanted =
             pb::Listener { protocol: request.protocol.clone(), default_actions, ..pb::Listener::default() };
@@ -152,7 +154,7 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Sub
     Ok(((next.name.clone(), known.id), put_checked(next)?))
 }
 
-/// DeleteListener, with its rules.
+/// Validates DeleteListener, which also deletes the listener's rules.
 pub fn delete(request: &pb::DeleteListenerRequest, view: &State) -> Accepted<()> {
     let (balancer, known) = find(request.listener_arn(), view)?;
     let mut next = next(balancer);
@@ -160,7 +162,7 @@ pub fn delete(request: &pb::DeleteListenerRequest, view: &State) -> Accepted<()>
     Ok(((), put(next)))
 }
 
-/// DescribeListenerAttributes.
+/// Returns the result of DescribeListenerAttributes.
 pub fn attributes(
     request: &pb::DescribeListenerAttributesRequest,
     view: &State,
@@ -169,7 +171,7 @@ pub fn attributes(
     Ok(balancer.listener_attributes(listener).shown())
 }
 
-/// ModifyListenerAttributes: all that it has then.
+/// Validates ModifyListenerAttributes, and returns all of the listener's attributes after the change.
 pub fn modify_attributes(
     request: &pb::ModifyListenerAttributesRequest,
     view: &State,
@@ -182,7 +184,7 @@ pub fn modify_attributes(
     Ok((shown, put(next)))
 }
 
-/// The next generation of a load balancer, one listener of which is other than before.
+/// Returns the next generation of `balancer`, with `change` applied to the listener `id`.
 pub(crate) fn changed(balancer: &LoadBalancer, id: u64, change: impl FnOnce(&mut Listener)) -> LoadBalancer {
     let mut next = next(balancer);
     next.listeners.iter_mut().find(|listener| listener.id == id).map(change);
@@ -194,8 +196,9 @@ pub(super) fn port(given: Option<i32>) -> Result<u16, ApiError> {
     port.ok_or_else(|| ApiError::invalid("A port from 1 to 65535 must be specified"))
 }
 
-/// The address that a load balancer has with this port. Those without one of their own share the addresses of the hosts with a proxy, where a
-/// port is one's alone. On a single machine, a new one whose port is taken there gets an address that only this machine reaches.
+/// Checks that a load balancer can listen on `port`, and returns the virtual IP that it will then have, if any. Load
+/// balancers without a virtual IP share the addresses of the proxy hosts, where only one of them can use a port. On a
+/// single machine, a new load balancer whose port is taken gets a loopback address instead.
 pub(super) fn free(
     port: u16,
     balancer: &LoadBalancer,
@@ -221,7 +224,8 @@ pub(super) fn free(
     })
 }
 
-/// A listener as it is shown: with one certificate and a policy if it speaks TLS, and neither otherwise.
+/// Validates and normalises a listener's settings. An HTTPS or TLS listener has exactly one default certificate and a
+/// TLS policy, and other listeners have neither.
 fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb::Listener, ApiError> {
     let is_secure = match (given.protocol(), balancer.is_network()) {
         ("HTTP", false) | ("TCP" | "UDP" | "TCP_UDP", true) => false,
@@ -288,7 +292,8 @@ fn check_mutual_authentication(given: Option<&pb::MutualAuthentication>) -> Resu
 }
 
 pub(super) fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
-    // Clients that have just requested one ask again as long as it is not found.
+    // Report a certificate that is not issued yet as not found, because clients that have just requested it retry on
+    // that error.
     let text = match view.certificate(arn) {
         Some(known) if known.is_issued() => return Ok(()),
         Some(_) => format!("Certificate '{arn}' not found: it has not been issued yet"),
@@ -297,7 +302,8 @@ pub(super) fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError>
     Err(ApiError::new(Exception::CertificateNotFound, text))
 }
 
-/// AddListenerCertificates: those that it gets. The default certificate may be in the list too, and then outlasts a change of the default.
+/// Validates AddListenerCertificates, and returns the added certificates. The default certificate may be added too, and
+/// then stays on the listener when the default changes.
 pub fn add_certificates(
     request: &pb::AddListenerCertificatesRequest,
     view: &State,
@@ -322,7 +328,7 @@ pub fn add_certificates(
     Ok((request.certificates.iter().map(shown).collect(), put(next)))
 }
 
-/// RemoveListenerCertificates. The default one stays.
+/// Validates RemoveListenerCertificates. The default certificate cannot be removed.
 pub fn remove_certificates(request: &pb::RemoveListenerCertificatesRequest, view: &State) -> Accepted<()> {
     let (balancer, known) = find(request.listener_arn(), view)?;
     let goes = |arn: &str| request.certificates.iter().any(|one| one.certificate_arn() == arn);
@@ -336,7 +342,7 @@ pub fn remove_certificates(request: &pb::RemoveListenerCertificatesRequest, view
     Ok(((), put(next)))
 }
 
-/// DescribeListenerCertificates: all, and which is the default.
+/// Returns the result of DescribeListenerCertificates: all of a listener's certificates, with the default one marked.
 pub fn certificates(
     request: &pb::DescribeListenerCertificatesRequest,
     view: &State,
@@ -351,7 +357,7 @@ pub fn certificates(
     paged(all, asked, |one| format!("{} {}", one.certificate_arn(), one.is_default()))
 }
 
-/// DescribeSSLPolicies.
+/// Returns the result of DescribeSSLPolicies.
 pub fn policies(request: &pb::DescribeSslPoliciesRequest) -> Listed<pb::SslPolicy> {
     if let Some(unknown) = request.names.iter().find(|name| !tls_policy::is_known(name)) {
         let text = format!("SSL policy '{unknown}' not found");

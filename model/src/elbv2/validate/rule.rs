@@ -1,4 +1,4 @@
-//! Rules of listeners.
+//! Validates the requests for listener rules.
 
 use berth_proto::elb::v2 as pb;
 
@@ -11,10 +11,10 @@ use crate::elbv2::{Listener, LoadBalancer, Rule, Settings};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Source: ELB API, `CreateRule.Priority`.
+/// The allowed rule priorities. Source: ELB API, `CreateRule.Priority`.
 const PRIORITIES: std::ops::RangeInclusive<i32> = 1..=50_000;
 
-/// CreateRule: its ARN.
+/// Validates CreateRule, and returns the new rule's ARN.
 pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Admission) -> Accepted<String> {
     let (balancer, listener) = find_listener(request.listener_arn(), view)?;
     if balancer.is_network() {
@@ -41,7 +41,8 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
     Ok((arn, put_checked(next)?))
 }
 
-/// DescribeRules: those of a listener, its default included, or some by their ARNs.
+/// Returns the result of DescribeRules: all rules of a listener, including its default rule, or the rules with the
+/// given ARNs.
 pub fn describe(request: &pb::DescribeRulesRequest, view: &State) -> Listed<pb::Rule> {
     let mut found = Vec::new();
     if request.rule_arns.is_empty() {
@@ -54,11 +55,11 @@ pub fn describe(request: &pb::DescribeRulesRequest, view: &State) -> Listed<pb::
         found.push(shown(balancer, listener, priority, view));
     }
     let asked = (request.marker.as_deref(), request.page_size);
-    // The default comes after all numbers.
+    // The default rule's priority, `default`, sorts after all zero-padded numbers.
     paged(found, asked, |rule| format!("{:0>7} {}", rule.priority(), rule.rule_arn()))
 }
 
-/// Some rules, as they are.
+/// Returns the rules with the given ARNs, as the API returns them.
 pub fn shown_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiError> {
     let one = |arn: &String| {
         let (balancer, listener, priority) = find(arn, view)?;
@@ -67,7 +68,8 @@ pub fn shown_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiE
     arns.iter().map(one).collect()
 }
 
-/// ModifyRule: its ARN. What is given replaces what was there.
+/// Validates ModifyRule, and returns the rule's ARN. Conditions, actions or transforms in the request replace the
+/// existing ones.
 pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String> {
     let arn = request.rule_arn();
     let (balancer, listener, rule) =
@@ -95,7 +97,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
     Ok((arn.to_owned(), put_checked(next)?))
 }
 
-/// DeleteRule.
+/// Validates DeleteRule.
 pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
     let (balancer, listener, rule) = find_own(request.rule_arn(), "deleted", view)?;
     let next =
@@ -103,7 +105,8 @@ pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
     Ok(((), put_checked(next)?))
 }
 
-/// SetRulePriorities, all at once: rules can change places. The ARNs of those that did.
+/// Validates SetRulePriorities, and returns the ARNs of the rules in the request. All priorities change at once, so
+/// rules can swap them.
 pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> Accepted<Vec<String>> {
     let first = request.rule_priorities.first().map(|pair| pair.rule_arn().to_owned());
     let first = first.ok_or_else(|| ApiError::invalid("A rule priority must be specified"))?;
@@ -127,7 +130,7 @@ pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> A
     Ok((arns, put_checked(next)?))
 }
 
-/// What was set of a rule; of the default one, of its listener.
+/// Returns the settings (tags) of a rule. For a default rule, returns those of its listener.
 pub(super) fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
     let (_, listener, priority) = find(arn, view)?;
     let rule = priority.and_then(|priority| listener.rules.get(&priority));
@@ -139,7 +142,7 @@ fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listene
     found.ok_or_else(|| ApiError::new(Exception::BalancerRuleNotFound, "One or more rules not found"))
 }
 
-/// One that somebody made: the default rule belongs to its listener.
+/// Looks up a user-created rule by its ARN. Rejects the default rule, which is part of its listener.
 fn find_own<'a>(
     arn: &str,
     done: &str,

@@ -1,4 +1,4 @@
-//! Tags of load balancers, listeners, rules and target groups.
+//! Validates the requests for the tags of load balancers, listeners, rules and target groups.
 
 use berth_proto::elb::v2 as pb;
 
@@ -10,15 +10,15 @@ use crate::elbv2::{self, Settings, TargetGroup};
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// Resources that one call names. Source: ELB API, `DescribeTags.ResourceArns`.
+/// The maximum number of resources in one tagging request. Source: ELB API, `DescribeTags.ResourceArns`.
 const RESOURCES: usize = 20;
 
-/// The tags that something is made with, by their keys.
+/// Validates the tags of a request, and returns them as a map from key to value.
 pub(super) fn parse(tags: &[pb::Tag]) -> Result<Tags, ApiError> {
     of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
 }
 
-/// Of AddTags and RemoveTags: what becomes of the tags of one resource. A tag with the key of one that is there takes its place.
+/// Validates AddTags or RemoveTags for one resource. An added tag replaces an existing tag with the same key.
 pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let tags = tag::update(&settings(arn, view)?.tags, parse(put_tags)?, remove, |_| {
         let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags");
@@ -47,13 +47,13 @@ pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) 
     Ok(((), put(next)))
 }
 
-/// The command for a target group that changed.
+/// Returns the command that stores a changed target group as its next generation.
 pub(super) fn put_group(group: TargetGroup) -> Command {
     let next = TargetGroup { generation: group.generation + 1, ..group };
     Command::Elb(elbv2::Command::PutGroup(Box::new(next)))
 }
 
-/// DescribeTags.
+/// Returns the result of DescribeTags.
 pub fn describe(arns: &[String], view: &State) -> Result<Vec<pb::TagDescription>, ApiError> {
     check_resources(arns)?;
     let one = |arn: &String| {
@@ -65,7 +65,7 @@ pub fn describe(arns: &[String], view: &State) -> Result<Vec<pb::TagDescription>
     arns.iter().map(one).collect()
 }
 
-/// Refuses a call about no resource, about too many, or about one that is not there.
+/// Rejects a tagging request that names no resource, too many resources, or a resource that does not exist.
 pub fn check(arns: &[String], view: &State) -> Result<(), ApiError> {
     check_resources(arns)?;
     arns.iter().try_for_each(|arn| settings(arn, view).map(drop))
@@ -78,7 +78,7 @@ fn check_resources(arns: &[String]) -> Result<(), ApiError> {
     Err(ApiError::invalid(format!("Between 1 and {RESOURCES} resource ARNs must be specified")))
 }
 
-/// What was set of the resource of an ARN. The default rule has the tags of its listener.
+/// Returns the attributes and tags of the resource with this ARN. A default rule has the tags of its listener.
 fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
     let resource = arn.splitn(6, ':').nth(5).unwrap_or_default();
     match resource.split('/').next().unwrap_or_default() {

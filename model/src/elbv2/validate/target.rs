@@ -1,4 +1,4 @@
-//! Targets: who is registered by hand, and how all of them are.
+//! Validates the manual registration of targets, and reports the health of all targets of a target group.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::elbv2::{Standing, Target, TargetGroup};
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// RegisterTargets. One that is registered already stays.
+/// Validates RegisterTargets. Registering a target again is not an error.
 pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<()> {
     let group = target_group::find(request.target_group_arn(), view)?;
     let mut targets = group.targets.clone();
@@ -48,7 +48,8 @@ pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<
     Ok(((), put_group(next)))
 }
 
-/// DeregisterTargets. One that is not there is no mistake; a task of a service leaves with the service's say alone.
+/// Validates DeregisterTargets. An unknown target is ignored. A service's task is rejected, because it is deregistered
+/// only when it stops.
 pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accepted<()> {
     let group = target_group::find(request.target_group_arn(), view)?;
     let mut targets = group.targets.clone();
@@ -72,7 +73,7 @@ pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accep
     Ok(((), put_group(TargetGroup { targets, ..group.clone() })))
 }
 
-/// As a client names it: without a port it is the group's.
+/// Parses a target from a request. Its port defaults to the target group's port.
 fn target(given: &pb::TargetDescription, group: &TargetGroup) -> Result<Target, ApiError> {
     let port = given.port.unwrap_or_else(|| group.spec.port());
     let port = u16::try_from(port).ok().filter(|port| *port > 0);
@@ -85,16 +86,16 @@ fn target(given: &pb::TargetDescription, group: &TargetGroup) -> Result<Target, 
     Ok(Target { id: id.to_owned(), port, zone: given.availability_zone().to_owned() })
 }
 
-/// Somebody in a target group.
+/// A member of a target group: a service's task, or a manually registered target.
 struct Known<'a> {
-    /// As clients call it.
+    /// The target's id in the API: an IP address or an instance id.
     id: String,
     port: u16,
     zone: Option<String>,
     address: Option<SocketAddrV4>,
-    /// None for what was registered by hand.
+    /// The task behind the target, or `None` for a manually registered target.
     task: Option<&'a Task>,
-    /// It gets nothing new, and some requests of before are under way.
+    /// Whether the target is draining: it receives no new requests, but earlier ones may still be in flight.
     is_leaving: bool,
 }
 
@@ -106,7 +107,7 @@ impl Known<'_> {
     }
 }
 
-/// All that are in a target group, and those that are about to leave it.
+/// Returns all members of a target group, including the tasks that are draining.
 fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
     let arn = group.arn(view.scope());
     let is_of_hosts = group.spec.target_type() == "instance";
@@ -149,7 +150,7 @@ pub(crate) fn candidate_services<'a>(
     view.services().filter(move |service| service.is_balanced() && (is_classic || service.may_be_in(&arn)))
 }
 
-/// Who was taken out by hand, at an address where a proxy still has requests.
+/// Returns the entry for a manually deregistered target at `address`, to which a proxy still has requests in flight.
 fn leaving<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<Known<'a>> {
     let address: SocketAddrV4 = address.parse().ok()?;
     let host = view.instances().find(|host| {
@@ -167,7 +168,8 @@ fn leaving<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<Known
     })
 }
 
-/// DescribeTargetHealth, from what proxies said last. One that is asked for and not there is told as such.
+/// Returns the result of DescribeTargetHealth, using the proxies' latest reports. A requested target that is not in the
+/// group is reported as not registered.
 pub fn health(
     request: &pb::DescribeTargetHealthRequest,
     view: &State,
@@ -177,7 +179,7 @@ pub fn health(
     Ok(health_in(group, &request.targets, view, proxies))
 }
 
-/// The health of the `wanted` targets of a group, or of all.
+/// Returns the health of the `wanted` targets of a target group, or of all its targets if `wanted` is empty.
 pub(super) fn health_in(
     group: &TargetGroup,
     wanted: &[pb::TargetDescription],
@@ -204,7 +206,7 @@ pub(super) fn health_in(
         let verdict = stored.and_then(|(health, at)| health.verdict(at, one.task.map(|task| task.id)));
         let health = match verdict {
             _ if !is_used => Health::UNUSED,
-            // Most proxies send it nothing before the verdict.
+            // The target has no verdict yet, so most proxies send it no traffic. Report it as `initial`.
             None if stored.is_some() && !seen.is_empty() && !one.is_leaving => Health::initial(),
             _ => judge(one, verdict, seen),
         };
@@ -226,7 +228,8 @@ pub(super) fn health_in(
     wanted.iter().map(asked).collect()
 }
 
-/// How a target is. Source of the words: ELB API, `TargetHealth`, and its user guide.
+/// The health of a target, as the API reports it. Source of the wording: ELB API, `TargetHealth`, and the ELB user
+/// guide.
 struct Health {
     state: &'static str,
     reason: Option<&'static str>,
@@ -262,7 +265,8 @@ impl Health {
     }
 }
 
-/// The stored verdict counts. Without one, the reports do, and without those the health that is recorded on the task.
+/// Determines a target's health from its stored verdict. Without a verdict it uses the proxies' reports, and without
+/// reports the status recorded on the task.
 fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
     if one.is_leaving {
         let reason = "Target.DeregistrationInProgress";

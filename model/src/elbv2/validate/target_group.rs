@@ -1,4 +1,4 @@
-//! Target groups.
+//! Validates the requests for target groups, their health check settings and their attributes.
 
 use std::ops::RangeInclusive;
 
@@ -16,15 +16,16 @@ use crate::elbv2::{self, Settings, TargetGroup, in_use, is_http};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
-/// Source: ELB API, `CreateTargetGroup`.
+/// The allowed health check intervals, in seconds. Source for this and the following limits: ELB API,
+/// `CreateTargetGroup`.
 const INTERVAL_S: RangeInclusive<i32> = 5..=300;
 const TIMEOUT_S: RangeInclusive<i32> = 2..=120;
 const THRESHOLD: RangeInclusive<i32> = 2..=10;
 const PATH_LENGTH: usize = 1024;
-/// Where a target listens.
+/// The health check port value that means the port on which each target receives traffic.
 const TRAFFIC_PORT: &str = "traffic-port";
 
-/// CreateTargetGroup: its name. The same call again changes nothing.
+/// Validates CreateTargetGroup, and returns the target group's name. Repeating the request changes nothing.
 pub fn create(
     request: &pb::CreateTargetGroupRequest,
     view: &State,
@@ -88,7 +89,7 @@ fn spec(request: &pb::CreateTargetGroupRequest, view: &State) -> Result<pb::Targ
     })
 }
 
-/// How targets are checked where nothing is said.
+/// Returns a target group with the default health check settings for its protocol and protocol version.
 fn by_itself(protocol: &str, version: &str) -> pb::TargetGroup {
     if !is_http(protocol) {
         return pb::TargetGroup {
@@ -141,7 +142,8 @@ fn check(request: &pb::CreateTargetGroupRequest) -> Result<(), ApiError> {
     check_choice("IP address type", request.ip_address_type(), &["ipv4"], &["ipv6"])
 }
 
-/// The same group with the health check that is asked for; what is not said stays.
+/// Returns `before` with the health check settings of the request applied. Settings that the request omits are
+/// unchanged.
 fn health_check(
     given: &pb::ModifyTargetGroupRequest,
     before: &pb::TargetGroup,
@@ -166,7 +168,7 @@ fn health_check(
     let interval =
         number("Health check interval", interval, before.health_check_interval_seconds, INTERVAL_S)?;
     let timeout = number("Health check timeout", timeout, before.health_check_timeout_seconds, TIMEOUT_S)?;
-    // So it is for requests; connections may be looked at all the time.
+    // The interval must exceed the timeout for HTTP target groups. For TCP and UDP target groups, the two may be equal.
     if timeout > interval || (timeout == interval && !is_stream) {
         return Err(ApiError::invalid("Health check interval must be greater than the timeout."));
     }
@@ -174,7 +176,8 @@ fn health_check(
     let text = |given: Option<&str>, before: &str| {
         given.filter(|text| !text.is_empty()).unwrap_or(before).to_owned()
     };
-    // It is enough that somebody listens: clients take a path or a matcher for a change.
+    // A TCP health check only connects, so it must have no path or matcher. Clients would see either one as a
+    // configuration change.
     let is_asked = is_http(asked);
     let known_path = if before.health_check_path().is_empty() { "/" } else { before.health_check_path() };
     let path = text(given.health_check_path.as_deref(), known_path);
@@ -213,7 +216,8 @@ fn health_check(
     })
 }
 
-/// What a well target answers: codes of gRPC where it speaks that, and of HTTP otherwise.
+/// Validates the status codes that a healthy target returns: gRPC codes for a gRPC target group, and HTTP codes
+/// otherwise.
 fn matcher(given: &pb::ModifyTargetGroupRequest, before: &pb::TargetGroup) -> Result<pb::Matcher, ApiError> {
     let (given, known) =
         (given.matcher.clone().unwrap_or_default(), before.matcher.clone().unwrap_or_default());
@@ -240,14 +244,14 @@ fn matcher(given: &pb::ModifyTargetGroupRequest, before: &pb::TargetGroup) -> Re
     Ok(pb::Matcher { http_code, grpc_code: None })
 }
 
-/// The target group of an ARN.
+/// Looks up a target group by its ARN. The groups of Classic Load Balancers are treated as not found.
 pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a TargetGroup, ApiError> {
     view.elb().group(arn, view.scope()).filter(|group| !group.is_classic()).ok_or_else(|| {
         ApiError::new(Exception::TargetGroupNotFound, format!("Target groups '{arn}' not found"))
     })
 }
 
-/// DescribeTargetGroups.
+/// Returns the result of DescribeTargetGroups.
 pub fn describe<'a>(request: &pb::DescribeTargetGroupsRequest, view: &'a State) -> Listed<&'a TargetGroup> {
     let all = || view.elb().groups().filter(|group| !group.is_classic());
     let by_name = |name: &String| {
@@ -268,14 +272,14 @@ pub fn describe<'a>(request: &pb::DescribeTargetGroupsRequest, view: &'a State) 
     paged(found, (request.marker.as_deref(), request.page_size), |group| group.name.clone())
 }
 
-/// ModifyTargetGroup: its name.
+/// Validates ModifyTargetGroup, and returns the target group's name.
 pub fn modify(request: &pb::ModifyTargetGroupRequest, view: &State) -> Accepted<String> {
     let group = find(request.target_group_arn(), view)?;
     let spec = Wire::new(health_check(request, &group.spec)?);
     Ok((group.name.clone(), tag::put_group(TargetGroup { spec, ..group.clone() })))
 }
 
-/// DeleteTargetGroup. One that is not there is deleted.
+/// Validates DeleteTargetGroup. Deleting a target group that does not exist succeeds.
 pub fn delete(request: &pb::DeleteTargetGroupRequest, view: &State) -> Decided<()> {
     let arn = request.target_group_arn();
     let Ok(group) = find(arn, view) else { return Ok(((), None)) };
@@ -285,7 +289,7 @@ pub fn delete(request: &pb::DeleteTargetGroupRequest, view: &State) -> Decided<(
     Ok(((), Some(Command::Elb(elbv2::Command::DeleteGroup(group.name.clone())))))
 }
 
-/// DescribeTargetGroupAttributes.
+/// Returns the result of DescribeTargetGroupAttributes.
 pub fn attributes(
     request: &pb::DescribeTargetGroupAttributesRequest,
     view: &State,
@@ -294,7 +298,7 @@ pub fn attributes(
     Ok(group.attributes().shown())
 }
 
-/// ModifyTargetGroupAttributes: all that it has then.
+/// Validates ModifyTargetGroupAttributes, and returns all of the target group's attributes after the change.
 pub fn modify_attributes(
     request: &pb::ModifyTargetGroupAttributesRequest,
     view: &State,

@@ -1,4 +1,4 @@
-//! Load balancers, and the services behind them.
+//! Tests of request validation for load balancers, and for the ECS services behind them.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ mod network;
 mod regions;
 pub(crate) mod rules;
 
-/// A world with a target group `web` behind port 80. Gives the ARN of the group.
+/// Creates a load balancer `web` whose port 80 forwards to a target group `web`. Returns the target group's ARN.
 pub(crate) fn balanced(world: &mut World) -> String {
     let group = pb::CreateTargetGroupRequest {
         name: Some("web".into()),

@@ -1,8 +1,8 @@
-//! Keeps traffic flowing after the restore of an older backup.
+//! Keeps traffic flowing after an older backup is restored (the *handover*).
 //!
-//! The backup lists tasks that have stopped since, and does not know the tasks that serve now. Until a service has its
-//! healthy tasks again, proxies keep their targets and the unknown tasks keep running. This applies only to services that
-//! may run two versions at the same time.
+//! The backup lists tasks that have stopped since, and lacks the tasks that are serving now. Until a service has its
+//! healthy tasks again, proxies keep their current targets, and the tasks that the restored state does not know keep
+//! running. This applies only to services that may run two versions at the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,19 @@ use crate::elbv2::view::target::places;
 use crate::elbv2::{LoadBalancer, Standing};
 use crate::state::State;
 
-/// Until then the tasks of the backup prove nothing. Agents reconnect within 5 s or are declared lost after 10 s.
+/// The minimum duration of the handover after a restore. Until then, the task statuses from the backup cannot be
+/// trusted: agents reconnect within 5 s or are declared lost after 10 s.
 const SHORTEST: Duration = Duration::from_secs(15);
-/// After this time the unknown tasks are stopped even if their replacements are not healthy.
+/// The maximum duration of the handover after a restore. After it, tasks that the restored state does not know are
+/// stopped even if their replacements are not healthy.
 const LONGEST: Duration = Duration::from_secs(120);
 
-/// Whether the restore is so recent that a handover is possible.
+/// Returns whether a backup was restored recently enough that a handover may still be in progress.
 pub fn is_possible(view: &State, now: Timestamp) -> bool {
     view.restored_at.is_some_and(|at| now.since(at) < LONGEST)
 }
 
-/// Whether tasks of this service that the state does not know should keep serving.
+/// Returns whether a service's tasks that are missing from the restored state should keep serving.
 pub fn is_in_progress(view: &State, service: &Service, now: Timestamp) -> bool {
     if !is_possible(view, now) || !may_overlap(view, service) {
         return false;
@@ -37,11 +39,11 @@ pub fn is_in_progress(view: &State, service: &Service, now: Timestamp) -> bool {
         || u32::try_from(healthy.count()).is_ok_and(|healthy| healthy < service.desired_count)
 }
 
-/// The target groups in which proxies keep their targets, by ARN.
+/// Returns the target groups in which proxies must keep their current targets after a restore, keyed by ARN.
 pub fn target_groups(view: &State, now: Timestamp) -> BTreeMap<String, wire::Handover> {
     let mut groups: BTreeMap<String, wire::Handover> = BTreeMap::new();
     for service in view.services().filter(|service| is_in_progress(view, service, now)) {
-        // A stopped task has no ports, so the groups are taken from the service.
+        // A stopped task has no ports, so the target groups are taken from the service instead.
         let connected = crate::servicediscovery::view::connect::endpoints(view)
             .filter(|one| one.service.key == service.key);
         for endpoint in connected {

@@ -1,6 +1,7 @@
 //! Finds the container instances on a proxy's host.
 //!
-//! A proxy has the host name of an agent. Other agents with the same address run on the same machine, so their tasks use that proxy too.
+//! A proxy is matched to an agent by host name. Other agents with the same IP address run on the same machine, so their
+//! tasks use that proxy too.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,14 +10,14 @@ use crate::core::id::InstanceId;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::state::State;
 
-/// The instances of a region that are not deregistered.
+/// An index of a region's registered container instances, by host name and by address.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts {
     by_name: BTreeMap<String, BTreeSet<InstanceId>>,
     by_address: BTreeMap<Ipv4Addr, BTreeSet<InstanceId>>,
 }
 
-/// Everything about an instance that a routing table depends on.
+/// The properties of a container instance that a routing table depends on.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Identity<'a> {
     pub(super) name: Option<&'a str>,
@@ -45,7 +46,7 @@ impl<'a> Identity<'a> {
 // === impl Hosts ===
 
 impl Hosts {
-    /// Records a change of one instance.
+    /// Updates the index for an instance that was added, changed or removed.
     pub(super) fn replace(&mut self, id: InstanceId, old: Option<&Identity<'_>>, new: Option<&Identity<'_>>) {
         if let Some(old) = old {
             remove(&mut self.by_name, old.name.map(str::to_owned), id);
@@ -60,13 +61,13 @@ impl Hosts {
         }
     }
 
-    /// The zone of a host. Empty if no agent has its name.
+    /// Returns the zone of the named host, or an empty string if no agent has that host name.
     pub(crate) fn zone<'a>(&self, view: &'a State, name: &str) -> &'a str {
         let named = self.by_name.get(name).into_iter().flatten().filter_map(|id| view.instance(*id));
         named.max_by_key(|instance| instance.connected).map_or("", |instance| instance.zone())
     }
 
-    /// All instances on a host. `None` if its name belongs to no agent with an address.
+    /// Returns all container instances on the named host, or `None` if no agent with an address has that host name.
     pub(super) fn instances(&self, view: &State, name: &str) -> Option<BTreeSet<InstanceId>> {
         let named = self.by_name.get(name)?.iter().filter_map(|id| view.instance(*id));
         let addresses = named.filter_map(|instance| Identity::of(instance).address);
@@ -74,7 +75,7 @@ impl Hosts {
         Some(all.copied().collect::<BTreeSet<_>>()).filter(|all| !all.is_empty())
     }
 
-    /// The names of the instances with this address.
+    /// Returns the host names of the container instances with this address.
     pub(super) fn names<'a>(&'a self, view: &'a State, address: Ipv4Addr) -> impl Iterator<Item = &'a str> {
         let here = self.by_address.get(&address).into_iter().flatten().filter_map(|id| view.instance(*id));
         here.filter_map(|instance| instance.spec.ec2_instance_id.as_deref())

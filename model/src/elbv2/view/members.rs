@@ -1,6 +1,8 @@
-//! An index from target groups to their targets, which follows the state at a cost that depends on what changed.
+//! An index from target groups to their targets, which is updated incrementally at a cost that depends on how much
+//! changed.
 //!
-//! It compares each view with the previous one. The tables are persistent maps, so the comparison skips what both share.
+//! Each update compares the new view with the previous one. The tables are persistent maps, so the comparison skips the
+//! nodes that both views share.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,39 +16,39 @@ use crate::ecs::task::Task;
 use crate::elbv2::{LoadBalancer, TargetGroup};
 use crate::state::State;
 
-/// See the module.
+/// An incrementally updated index from target groups to their targets.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    /// The state that the index describes.
+    /// The view of the state that the index was last updated to.
     pub(crate) view: State,
     pub(crate) hosts: Hosts,
-    /// The ARNs of the groups that a listener forwards to.
+    /// The ARNs of the target groups that a listener forwards to.
     used: BTreeSet<String>,
-    /// The running tasks in each group.
+    /// The address and id of the running tasks in each target group, grouped by service.
     groups: BTreeMap<String, BTreeMap<ServiceKey, Vec<(SocketAddrV4, TaskId)>>>,
-    /// The groups under which each service is listed.
+    /// For each service, the target groups in which its tasks are indexed.
     services: BTreeMap<ServiceKey, BTreeSet<String>>,
 }
 
-/// What may differ from the previous view.
+/// The resources that may have changed since the previous view.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     pub(crate) services: BTreeSet<ServiceKey>,
-    /// ARNs of target groups, and names of Service Connect groups.
+    /// The ARNs of affected target groups, and the names of affected Service Connect groups.
     pub(crate) groups: BTreeSet<String>,
-    /// Names of load balancers.
+    /// The names of the load balancers that changed.
     pub(crate) balancers: BTreeSet<String>,
-    /// Names of hosts whose instances or task addresses changed.
+    /// The names of the hosts whose container instances or task addresses changed.
     pub(crate) hosts: BTreeSet<String>,
     pub(crate) has_instances: bool,
-    /// Whether a task got or lost an address.
+    /// Whether any task gained or lost an IP address.
     pub(crate) has_addresses: bool,
 }
 
 // === impl Members ===
 
 impl Members {
-    /// Moves to another view of the same region.
+    /// Updates the index to another view of the same region, and returns the resources that may have changed.
     pub(crate) fn update(&mut self, view: &State) -> Touched {
         let old = std::mem::replace(&mut self.view, view.clone());
         let mut touched = Touched::default();
@@ -72,28 +74,28 @@ impl Members {
         touched
     }
 
-    /// Whether a listener forwards to this group.
+    /// Returns whether a listener forwards to the target group `arn`.
     pub(crate) fn is_used(&self, arn: &str) -> bool {
         self.used.contains(arn)
     }
 
-    /// The services that have running tasks in a group.
+    /// Returns the services that have running tasks in the target group `arn`.
     pub(crate) fn services(&self, arn: &str) -> impl Iterator<Item = &ServiceKey> {
         self.groups.get(arn).into_iter().flat_map(BTreeMap::keys)
     }
 
-    /// The running tasks in a group.
+    /// Returns the address and id of each running task in the target group `arn`.
     pub(super) fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddrV4, TaskId)> {
         self.groups.get(arn).into_iter().flat_map(BTreeMap::values).flatten().copied()
     }
 
-    /// All targets of a group, each with its task unless it was registered manually.
+    /// Returns all targets of a target group, each with its task, or with `None` if it was registered manually.
     pub(crate) fn targets(&self, group: &TargetGroup, arn: &str) -> BTreeMap<SocketAddrV4, Option<TaskId>> {
         let manual = registered(&self.view, group).filter_map(|(_, address)| Some((address?, None)));
         manual.chain(self.tasks(arn).map(|(address, task)| (address, Some(task)))).collect()
     }
 
-    /// Returns the addresses of the machines whose instances changed.
+    /// Updates the host index for the container instances that changed, and returns the addresses of their machines.
     fn compare_instances(&mut self, old: &State, view: &State, touched: &mut Touched) -> BTreeSet<Ipv4Addr> {
         let mut machines = BTreeSet::new();
         for (id, before, now) in changes(&old.instances, &view.instances) {
@@ -110,7 +112,7 @@ impl Members {
             }
         }
         if touched.has_instances {
-            // Targets can be registered by the name of their instance.
+            // A manually registered target can name an instance, so its address may have changed.
             let manual = view.elb.groups().filter(|group| !group.targets.is_empty());
             touched.groups.extend(manual.map(|group| group.arn(view.scope())));
         }
@@ -140,13 +142,15 @@ impl Members {
             touched.groups.extend(view.elb.groups.get(name).map(|group| group.arn(view.scope())));
         }
         if has_classic {
-            // The listeners of a Classic Load Balancer decide in which groups a task is.
+            // The listeners of a Classic Load Balancer determine which target groups a task is in, so index all
+            // load-balanced services again.
             let balanced = view.services().filter(|service| service.is_balanced());
             touched.services.extend(balanced.map(|service| service.key.clone()));
         }
     }
 
-    /// Lists the tasks of one service again, and adds its previous and current groups to `touched`.
+    /// Rebuilds the index entries for one service's tasks, and adds its previous and current target groups to
+    /// `touched`.
     fn index(&mut self, view: &State, key: &ServiceKey, touched: &mut BTreeSet<String>) {
         for arn in self.services.remove(key).unwrap_or_default() {
             if self.groups.get_mut(&arn).is_some_and(|group| group.remove(key).is_some() && group.is_empty())

@@ -27,33 +27,33 @@ mod entry;
 mod index;
 pub mod update;
 
-/// See the module.
+/// The routing table of a region, with the indexes that are needed to update it incrementally.
 #[derive(Debug, Default)]
 pub struct Routes {
     table: Table,
     members: Members,
-    /// The keys of the entries that each owner has in the table.
+    /// The keys of the table entries that were rendered from each owner.
     owned: BTreeMap<Owner, Vec<u64>>,
-    /// Load balancers whose allowed sources include the addresses of tasks or hosts.
+    /// The names of the load balancers whose allowed sources include the addresses of tasks or hosts.
     dynamic: BTreeSet<String>,
-    /// Services with a Service Connect port that uses TLS.
+    /// The services that have a Service Connect port with TLS.
     encrypted: BTreeSet<ServiceKey>,
     handovers: BTreeMap<String, wire::Handover>,
-    /// The tasks of the whole region, for proxies whose host is unknown. Computed when one needs it.
+    /// All tasks of the region, used as the clients of a proxy whose host is unknown. Computed on first use.
     everybody: Option<Arc<Clients>>,
 }
 
-/// What an update changed besides entries.
+/// The changes of one routing table update, other than those to the table's entries.
 #[derive(Debug, Default)]
 pub struct Changed {
     hosts: BTreeSet<String>,
     has_all_hosts: bool,
     has_addresses: bool,
-    /// Load balancers, certificates or the holders of virtual IPs.
+    /// Whether any load balancers, certificates or holders of virtual IPs changed.
     pub has_settings: bool,
 }
 
-/// What entries are rendered from.
+/// The resource that a set of routing table entries is rendered from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Balancer(String),
@@ -66,12 +66,12 @@ enum Owner {
 // === impl Routes ===
 
 impl Routes {
-    /// The current version. Cheap to clone.
+    /// Returns the current version of the routing table, which is cheap to clone.
     pub const fn table(&self) -> &Table {
         &self.table
     }
 
-    /// Moves to another view of the same region. `unseal` returns the private key of a certificate.
+    /// Updates the routing table to another view of the same region. `unseal` returns the private key of a certificate.
     pub fn update(
         &mut self,
         view: &State,
@@ -84,7 +84,8 @@ impl Routes {
             || !old.vpcs.resources.ptr_eq(&view.vpcs.resources);
         let has_certificates = !old.certificates.ptr_eq(&view.certificates) || !touched.balancers.is_empty();
         let has_addresses = touched.has_addresses || has_rules;
-        // The meaning of a CIDR block in a VPC depends on the networks of the hosts.
+        // The addresses that a CIDR block in a VPC stands for depend on the hosts' networks, so an instance change can
+        // affect every listener.
         let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
         self.widen(&old, view, has_everything, &mut touched);
         self.hand_over(view, now, &mut touched);
@@ -110,7 +111,8 @@ impl Routes {
         }
     }
 
-    /// What the table of a proxy with this host name depends on.
+    /// Returns the host-specific inputs to the routing table of a proxy on the named host: its zone and its client
+    /// tasks.
     pub fn host(&mut self, name: &str) -> Host {
         let (view, hosts) = (&self.members.view, &self.members.hosts);
         let instances = hosts.instances(view, name);
@@ -125,12 +127,12 @@ impl Routes {
         Host { zone: hosts.zone(view, name).to_owned(), clients, is_known: instances.is_some() }
     }
 
-    /// The port of the mTLS tunnel between proxies, if any service needs it.
+    /// Returns the port of the mTLS tunnel between proxies, or `None` if no service needs the tunnel.
     pub fn tunnel_port(&self) -> Option<u16> {
         (!self.encrypted.is_empty()).then_some(connect::PASSAGE_PORT)
     }
 
-    /// Adds the load balancers and services whose listeners depend on something else that changed.
+    /// Adds to `touched` the load balancers and services whose listeners depend on another resource that changed.
     fn widen(&self, old: &State, view: &State, has_everything: bool, touched: &mut Touched) {
         if has_everything {
             touched.balancers.extend(view.elb.balancers.keys().cloned());
@@ -195,7 +197,7 @@ impl Routes {
         Entry { handover, ..Entry::new(Value::Group(Box::new(group))) }
     }
 
-    /// Renders the Service Connect ports of these services.
+    /// Renders the routing table entries for the Service Connect ports of `services`.
     fn render_services(&mut self, view: &State, services: &BTreeSet<ServiceKey>) {
         let mut ports = None;
         for key in services {
@@ -226,7 +228,7 @@ impl Routes {
         for (address, task) in self.members.tasks(&group.arn.clone()) {
             let Some(task) = view.task(task) else { continue };
             if group.is_secure {
-                // Without the address of its host, it could only be reached unencrypted.
+                // Skip a task whose host address is unknown, because it could only be reached unencrypted.
                 let Some(host) = view.host_of(task) else { continue };
                 group.hosts.insert(address.to_string(), host.to_string());
             }
@@ -235,7 +237,8 @@ impl Routes {
             }
             group.targets.push(address.to_string());
         }
-        // The proxy at the other end of a tunnel needs the group too, and so does one that has to keep its targets after a restore.
+        // All proxies get the target group if it uses TLS, because the proxy at the far end of the tunnel needs it too,
+        // or if they must keep its targets after a restore.
         let is_for_all = group.is_secure || self.handovers.contains_key(&group.arn);
         let (policy, needs_keys) = ((!is_for_all).then(|| Arc::clone(policy)), group.is_secure);
         Entry { policy, needs_keys, ..self.group_entry(group) }
@@ -253,7 +256,8 @@ impl Routes {
     }
 
     fn replace(&mut self, owner: Owner, entries: Vec<Entry>) {
-        // A port that moves to another owner gets another key, so the order of rendering does not matter.
+        // A listener's key includes its owner, so a port that moves to another owner gets a new key, and the order of
+        // rendering does not matter.
         let name = if entries.is_empty() { String::new() } else { format!("{owner:?}") };
         let keys: Vec<u64> = entries.into_iter().map(|entry| self.table.put(&name, entry)).collect();
         for gone in self.owned.remove(&owner).into_iter().flatten().filter(|key| !keys.contains(key)) {
@@ -265,7 +269,7 @@ impl Routes {
     }
 }
 
-/// Whether a rule of a load balancer may stand for the addresses of tasks or hosts.
+/// Returns whether a load balancer's security group rules may resolve to the addresses of tasks or hosts.
 fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
     let groups = balancer.spec.security_groups.iter().filter_map(|id| view.security_group(id));
     view.vpcs.has_resources()
@@ -275,7 +279,7 @@ fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
 // === impl Changed ===
 
 impl Changed {
-    /// Whether [`Routes::host`] may return something other than `known` for this name.
+    /// Returns whether [`Routes::host`] may return something other than `known` for this host name after the update.
     pub fn affects(&self, name: &str, known: &Host) -> bool {
         self.has_all_hosts || self.hosts.contains(name) || (self.has_addresses && !known.is_known)
     }

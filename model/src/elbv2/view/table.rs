@@ -1,4 +1,5 @@
-//! Renders load balancers and target groups for proxies, which know nothing of ECS or ELB.
+//! Renders load balancers and target groups into the routing table format for proxies, which know nothing of ECS or
+//! ELB.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,7 +13,7 @@ use crate::ec2::view::network;
 use crate::elbv2::{Listener, LoadBalancer, TargetGroup, attribute, is_http, is_secure, shares, tls_policy};
 use crate::state::State;
 
-/// The listeners of a load balancer, one for each transport and host address.
+/// Renders the listeners of a load balancer, one for each transport (TCP or UDP) and host address.
 pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::Listener> {
     let reach = Reach::of(view, balancer);
     let mut all = Vec::new();
@@ -29,7 +30,7 @@ pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::List
     all
 }
 
-/// A certificate without its private key.
+/// Renders a certificate for the routing table, without its private key.
 pub(super) fn certificate(view: &State, arn: &str) -> Option<wire::Certificate> {
     let found = view.certificate(arn)?;
     let chain_pem = format!("{}\n{}", found.body_pem.trim_end(), found.chain_pem);
@@ -43,12 +44,13 @@ pub(super) fn certificate(view: &State, arn: &str) -> Option<wire::Certificate> 
     })
 }
 
-/// From where the ports of a load balancer are reached.
+/// The network sources that may connect to the ports of a load balancer or service, according to its security groups.
 pub(crate) struct Reach<'a> {
     is_internal: bool,
-    /// What its security groups let in; nothing where one of them restricts nothing.
+    /// The ingress rules of the security groups. `None` means unrestricted: there are no groups, or one of them does
+    /// not exist.
     ingress: Option<Vec<&'a GroupRule>>,
-    /// The VPC of its security groups. Empty for the default VPC.
+    /// The VPC of the security groups. Empty for the default VPC.
     pub(crate) vpc_id: String,
     view: &'a State,
 }
@@ -61,17 +63,17 @@ impl<'a> Reach<'a> {
         Self { is_internal, ..Self::new(view, &balancer.spec.security_groups) }
     }
 
-    /// From where that is reached which is in these groups.
+    /// Returns the allowed sources for a resource that is in the security groups `groups`.
     pub(crate) fn new(view: &'a State, groups: &[String]) -> Self {
         let groups = groups.iter().map(|group| view.security_group(group));
-        // One that nobody made restricts nothing.
+        // A security group that does not exist restricts nothing.
         let made: Option<Vec<_>> = groups.collect::<Option<_>>().filter(|made: &Vec<_>| !made.is_empty());
         let vpc_id = made.iter().flatten().find_map(|group| group.vpc_id.clone()).unwrap_or_default();
         let ingress = made.map(|made| made.into_iter().flat_map(|group| &group.ingress).collect());
         Self { is_internal: false, ingress, vpc_id, view }
     }
 
-    /// The peers of the rules that apply to a port.
+    /// Returns the peers of the ingress rules that apply to a port.
     pub(crate) fn peers(&self, port: u16, is_datagram: bool) -> impl Iterator<Item = &Peer> {
         let asked = if is_datagram { Protocol::Udp } else { Protocol::Tcp };
         let rules = self.ingress.iter().flatten().filter(move |rule| {
@@ -81,7 +83,7 @@ impl<'a> Reach<'a> {
         rules.map(|rule| &rule.peer)
     }
 
-    /// The addresses that may connect to a port; nothing where all may.
+    /// Returns the CIDR blocks that may connect to a port, or `None` if any address may.
     pub(crate) fn sources(&self, port: u16, is_datagram: bool) -> Option<Vec<String>> {
         self.ingress.as_ref()?;
         let mut sources = BTreeSet::new();
@@ -96,7 +98,8 @@ impl<'a> Reach<'a> {
         Some(sources.into_iter().collect())
     }
 
-    /// Whom a block in a rule means. Tasks reach an internal load balancer on another host from their host's address.
+    /// Returns the addresses that a CIDR block in a security group rule stands for. For an internal load balancer these
+    /// can include the hosts, because tasks on another host connect from their host's address.
     fn addresses(&self, block: Block) -> Vec<Block> {
         let mut blocks = network::meaning(self.view, &self.vpc_id, block);
         if self.is_internal && network::vpc_block(self.view, &self.vpc_id, block) == Some(block) {
@@ -106,7 +109,7 @@ impl<'a> Reach<'a> {
         blocks
     }
 
-    /// The addresses of the tasks in a security group.
+    /// Returns the addresses of the tasks in a security group.
     fn members(&self, id: &str) -> impl Iterator<Item = String> {
         let is_it = move |named: &String| self.view.security_group(named).is_some_and(|group| group.id == id);
         let tasks = self.view.tasks().filter(|task| !task.is_stopped());
@@ -153,7 +156,8 @@ fn listener(
     }
 }
 
-/// One listener for each host address that the load balancer is bound to, if it is bound to any.
+/// Returns a copy of `listener` for each host address that the load balancer is bound to, or just `listener` if it is
+/// bound to none.
 fn on_host_addresses(balancer: &LoadBalancer, listener: wire::Listener) -> Vec<wire::Listener> {
     if balancer.address.is_some() || balancer.spec.host_addresses.is_empty() {
         return vec![listener];
@@ -201,7 +205,8 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
     }
 }
 
-/// `is_published` says that it stands for a published port of a Compose service.
+/// Renders a target group for the routing table. `is_published` is whether the group represents a published port of a
+/// Compose service.
 pub(super) fn target_group(
     group: &TargetGroup,
     arn: String,
@@ -209,7 +214,7 @@ pub(super) fn target_group(
     is_published: bool,
 ) -> wire::TargetGroup {
     let mut check = health_check(&group.spec);
-    // Such a UDP port has no TCP port that a health check could use.
+    // Disable health checks: a published UDP port of a Compose service has no TCP port that a check could use.
     if is_published && group.spec.protocol() == "UDP" {
         check.interval_ms = 0;
     }
@@ -224,7 +229,7 @@ pub(super) fn target_group(
             duration_s: own.number(attribute::STICKY_APP_S),
             cookie: own.text(attribute::STICKY_COOKIE).to_owned(),
         },
-        // Connections have no cookies: their clients come back by their address.
+        // Also covers TCP and UDP groups, which have no cookies and use the client's address for stickiness.
         _ => wire::Stickiness { duration_s: own.number(attribute::STICKY_S), cookie: String::new() },
     });
     wire::TargetGroup {
@@ -287,7 +292,7 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
         conditions: rule.conditions.iter().map(condition).collect(),
         host_rewrites: rewrites(|transform| transform.host_header_rewrite_config.as_ref()),
         url_rewrites: rewrites(|transform| transform.url_rewrite_config.as_ref()),
-        // What is checked before stands before it.
+        // The routing action is the last one. Only JWT validation can precede it.
         action: rule.actions.last().map(action),
         priority,
         token: rule.actions.iter().find_map(|action| action.jwt_validation_config.as_ref()).map(token),
@@ -347,7 +352,7 @@ fn share((group, weight): (&str, u32)) -> wire::Share {
     wire::Share { target_group: group.to_owned(), weight }
 }
 
-/// A condition, which was stored with what it asks for in the member of its field.
+/// Renders a rule condition for the routing table. Validation has stored its values in the per-field configuration.
 fn condition(condition: &pb::RuleCondition) -> wire::Condition {
     let patterns = |part: wire::Part, config: &Option<pb::PatternConfig>| {
         let config = config.clone().unwrap_or_default();
@@ -390,12 +395,13 @@ fn condition(condition: &pb::RuleCondition) -> wire::Condition {
     }
 }
 
-/// What a health check may expect. Source: ELB API, `Matcher`.
+/// The HTTP status codes that a health check may expect. Source: ELB API, `Matcher`.
 pub const HTTP_CODES: RangeInclusive<u32> = 200..=499;
-/// The same of gRPC.
+/// The gRPC status codes that a health check may expect. Source: ELB API, `Matcher`.
 pub const GRPC_CODES: RangeInclusive<u32> = 0..=99;
 
-/// Reads `200`, `200,202` and `200-299`; nothing where it is none of them.
+/// Parses status codes such as `200`, `200,202` or `200-299`. Returns `None` if `text` is malformed or has a code
+/// outside `allowed`.
 pub fn codes(text: &str, allowed: RangeInclusive<u32>) -> Option<Vec<wire::StatusCodes>> {
     let code = |text: &str| text.parse::<u32>().ok().filter(|code| allowed.contains(code));
     let one = |text: &str| {

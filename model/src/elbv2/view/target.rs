@@ -1,4 +1,4 @@
-//! Where requests reach whoever gets them: tasks of services, and what was registered by hand.
+//! Resolves the addresses of targets: the tasks of services, and manually registered targets.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 
@@ -10,10 +10,11 @@ use crate::elbv2::{LoadBalancer, Target, TargetGroup};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
-/// A place where requests reach somebody: the ARN of a target group, and an address.
+/// A target's location: the ARN of its target group, and its address.
 pub type Place = (String, SocketAddrV4);
 
-/// Where requests reach a task of a service, as far as that is known: from load balancers, and from who asked for a name.
+/// Returns the target groups and addresses, as far as they are known, at which a service's task receives traffic from
+/// load balancers and Service Connect.
 pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
     let place = |(given, arn): (&ecs::LoadBalancer, &str)| {
         let group = view.elb().group(arn, view.scope());
@@ -29,7 +30,8 @@ pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
     balanced.chain(classic).chain(connect::places(view, service, task)).collect()
 }
 
-/// A task is behind each listener of a Classic Load Balancer whose instance port it has bound on its host.
+/// Returns a task's targets behind a Classic Load Balancer: one for each listener whose instance port the task has
+/// bound on its host.
 fn classic_places<'a>(
     view: &'a State,
     balancer: &'a LoadBalancer,
@@ -43,7 +45,8 @@ fn classic_places<'a>(
     })
 }
 
-/// Where a port of a container is reached, for UDP, for TCP, or for whatever it is.
+/// Returns the address at which a container's port can be reached. `is_udp` selects a UDP or a TCP port binding, and
+/// `None` accepts either.
 pub fn reach(
     view: &State,
     task: &Task,
@@ -60,7 +63,8 @@ pub fn reach(
     Some(SocketAddrV4::new(view.address_of(task)?, binding.host_port))
 }
 
-/// Where those are that were registered by hand; nothing for an instance that is not there.
+/// Returns the manually registered targets of a group with their addresses. The address is `None` for an instance that
+/// does not exist or is disconnected.
 pub fn registered<'a>(
     view: &'a State,
     group: &'a TargetGroup,
@@ -81,7 +85,8 @@ pub fn registered<'a>(
 // === impl Service ===
 
 impl Service {
-    /// The load balancers that a task is behind, those of its task set or its revision, each with the ARN of the target group that it is in.
+    /// Returns the load balancers that a task is behind, according to its task set or service revision, each with the
+    /// ARN of the task's target group.
     pub fn balancers_of(&self, task: &Task) -> impl Iterator<Item = (&ecs::LoadBalancer, &str)> {
         let set = self.task_sets.iter().find(|set| Some(set.id()) == task.deployment());
         let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
@@ -95,7 +100,7 @@ impl Service {
         plain.chain(revision.into_iter().flat_map(|revision| revision.balancers()))
     }
 
-    /// The ARNs of the target groups that it or its task sets name, alternate ones included.
+    /// Returns the ARNs of the target groups that the service or its task sets name, including alternate target groups.
     pub(crate) fn target_groups(&self) -> impl Iterator<Item = &str> {
         let of_sets = self.task_sets.iter().flat_map(|set| &set.spec.load_balancers);
         self.spec.load_balancers.iter().chain(of_sets).flat_map(|balancer| {
@@ -106,13 +111,14 @@ impl Service {
         })
     }
 
-    /// Whether [`Self::balancers_of`] may return this target group for any of its tasks, those of earlier revisions included.
+    /// Returns whether [`Self::balancers_of`] may return the target group `arn` for any of the service's tasks,
+    /// including those of earlier revisions.
     pub(crate) fn may_be_in(&self, arn: &str) -> bool {
         let revisions = self.records.revisions.values().flat_map(|revision| revision.balancers());
         self.target_groups().chain(revisions.map(|(_, group)| group)).any(|group| group == arn)
     }
 
-    /// Whether any of its tasks may be behind a load balancer.
+    /// Returns whether any of the service's tasks may be behind a load balancer.
     pub fn is_balanced(&self) -> bool {
         let of = |spec: &ecs::Service| !spec.load_balancers.is_empty();
         let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));

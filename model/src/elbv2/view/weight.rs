@@ -1,6 +1,6 @@
-//! How a rule divides requests between the two target groups of a service, and how that is changed.
+//! Reads and changes the weights with which a listener rule splits requests between the two target groups of a service.
 //!
-//! What is so now is read from the rule each time: people and other programs change rules as well.
+//! The current weights are read from the rule each time, because users and other tools can change rules too.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use crate::ecs::service::shifting::ALL;
 use crate::elbv2::{Command as Change, LoadBalancer, shares};
 use crate::state::State;
 
-/// Source: ELB API, `TargetGroupTuple.Weight`.
+/// The maximum weight of a target group in a forward action. Source: ELB API, `TargetGroupTuple.Weight`.
 const MAX_WEIGHT: u32 = 999;
 
-/// Rules that get other weights, all in one entry of the log.
+/// A batch of changes to the weights of listener rules, to be applied in one log entry.
 pub struct Weights<'a> {
     view: &'a State,
     changed: BTreeMap<String, LoadBalancer>,
 }
 
-/// Where actions are: a listener by its id, and the priority of one of its rules.
+/// Identifies a list of actions: a listener's id, and a rule's priority, or `None` for the default actions.
 type Place = (u64, Option<u32>);
 
-/// The actions of a rule, or the default ones of a listener, by the ARN of either.
+/// Looks up the actions of a rule, or the default actions of a listener, by the ARN of either.
 fn find<'a>(view: &'a State, arn: &str) -> Option<(&'a LoadBalancer, Place, &'a [pb::Action])> {
     let (balancer, listener, priority) = view.elb().rule(arn, view.scope()).or_else(|| {
         let (balancer, listener) = view.elb().listener(arn, view.scope())?;
@@ -37,7 +37,8 @@ fn find<'a>(view: &'a State, arn: &str) -> Option<(&'a LoadBalancer, Place, &'a 
     Some((balancer, (listener.id, priority), actions))
 }
 
-/// How much of its requests a rule sends to the second of two target groups, in thousandths; or why that cannot be told.
+/// Returns the share of a rule's requests that goes to the second of two target groups, in thousandths. Returns an
+/// error unless the rule exists and forwards only to these groups.
 pub fn share(view: &State, arn: &str, [one, other]: [&str; 2]) -> Result<u32, String> {
     let (_, _, actions) = find(view, arn).ok_or_else(|| format!("the rule {arn} does not exist"))?;
     let config = actions.last().and_then(|action| action.forward_config.as_ref());
@@ -53,7 +54,7 @@ pub fn share(view: &State, arn: &str, [one, other]: [&str; 2]) -> Result<u32, St
     Ok((ALL * weight(other) + all / 2) / all)
 }
 
-/// The rule of a listener that forwards to one of two target groups, or to both, and to nobody else.
+/// Returns the ARN of the listener's rule that forwards to one or both of `groups`, and to no other target group.
 pub fn rule_between(view: &State, listener: &str, groups: [&str; 2]) -> Option<String> {
     let (balancer, found) = view.elb().listener(listener, view.scope())?;
     let own = found.rules.values().map(|rule| rule.id).chain([found.id]);
@@ -61,7 +62,8 @@ pub fn rule_between(view: &State, listener: &str, groups: [&str; 2]) -> Option<S
     arns.find(|arn| share(view, arn, groups).is_ok())
 }
 
-/// Every rule that sends traffic to either of two target groups, with the thousandths of that traffic that go to the second.
+/// Returns the ARN of every rule that sends traffic to either of two target groups, with the thousandths of that
+/// traffic that go to the second.
 pub fn rules_to(view: &State, groups: [&str; 2]) -> Vec<(String, u32)> {
     let mut found = Vec::new();
     for balancer in view.elb().balancers() {
@@ -82,7 +84,7 @@ pub fn rules_to(view: &State, groups: [&str; 2]) -> Vec<(String, u32)> {
     found
 }
 
-/// Whether two ARNs name the same rule. A listener stands for its default rule.
+/// Returns whether two ARNs name the same rule. A listener's ARN stands for its default rule.
 pub fn is_same_rule(view: &State, one: &str, other: &str) -> bool {
     let place = |arn| find(view, arn).map(|(balancer, place, _)| (balancer.id, place));
     place(one) == place(other)
@@ -92,8 +94,8 @@ fn weight_of(actions: &[pb::Action], group: &str) -> u32 {
     shares(actions).filter(|(named, _)| *named == group).map(|(_, weight)| weight).sum()
 }
 
-/// The target groups of a rule after `share` of what it sends to `groups` has gone to the second of them. Other target
-/// groups keep their proportion. `None` if it sends nothing to `groups`.
+/// Returns a rule's new target group weights, such that `share` thousandths of its traffic to `groups` go to the second
+/// group. Other target groups keep their proportion. Returns `None` if the rule sends nothing to `groups`.
 fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<pb::TargetGroupTuple>> {
     let total = weight_of(actions, groups[0]) + weight_of(actions, groups[1]);
     if total == 0 {
@@ -101,7 +103,7 @@ fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<
     }
     let others: Vec<(&str, u32)> = shares(actions).filter(|(group, _)| !groups.contains(group)).collect();
     let heaviest = others.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
-    // Small weights are multiplied, so that a share of them is a whole number.
+    // Scale small weights up, so that the share can be expressed in whole numbers.
     let factor =
         if (total * share).is_multiple_of(ALL) { 1 } else { (MAX_WEIGHT / heaviest.max(total)).max(1) };
     let total = (total * factor).min(MAX_WEIGHT);
@@ -114,7 +116,8 @@ fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<
     Some(groups.into_iter().zip(own).chain(others).map(tuple).collect())
 }
 
-/// Whole percents as clients expect them, and others in thousandths. Source: ELB API, `TargetGroupTuple.Weight`, which ends at 999.
+/// Converts a share in thousandths to the weights of two target groups. Whole percentages add up to 100, as clients
+/// expect, and other shares to 1000. Source: ELB API, `TargetGroupTuple.Weight`, whose maximum is 999.
 fn weights(share: u32) -> [u32; 2] {
     if share.is_multiple_of(10) { [100 - share / 10, share / 10] } else { [ALL - share, share] }
 }
@@ -122,13 +125,12 @@ fn weights(share: u32) -> [u32; 2] {
 // === impl Weights ===
 
 impl<'a> Weights<'a> {
-    /// None so far.
     pub fn new(view: &'a State) -> Self {
         Self { view, changed: BTreeMap::new() }
     }
 
-    /// Has a rule send this share to the second of two target groups. What it says of sticky clients stays.
-    /// A rule that sends nothing to either group is not changed.
+    /// Changes a rule to send `share` thousandths of its traffic to the second of two target groups, keeping its
+    /// stickiness settings. A rule that sends nothing to either group is not changed.
     pub fn set(&mut self, arn: &str, groups: [&str; 2], share: u32) {
         let Some((balancer, (listener, priority), actions)) = find(self.view, arn) else { return };
         let Some(tuples) = divided(actions, groups, share) else { return };
@@ -148,7 +150,7 @@ impl<'a> Weights<'a> {
         }
     }
 
-    /// What makes it so: nothing where all was so already.
+    /// Returns the commands that store the new weights. The list is empty if no weight changed.
     pub fn commands(self) -> Vec<Command> {
         let known = |next: &LoadBalancer| {
             self.view.elb().balancers().find(|balancer| balancer.name == next.name).cloned()

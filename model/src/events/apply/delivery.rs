@@ -1,4 +1,5 @@
-//! Moves matched events to the outbox, and records attempts. Both commands can be applied twice without effect.
+//! Applies the commands that move matched events to the outbox and that record delivery attempts. Both commands are
+//! idempotent.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ pub(super) fn settle(context: &mut Context<'_>, attempts: &[Settled]) -> Reply {
     APPLIED
 }
 
-/// Removes the status and the deliveries of a target that was removed. Returns how many were pending.
+/// Removes the delivery status and pending deliveries of a deleted target. Returns how many deliveries were pending.
 pub(super) fn forget(context: &mut Context<'_>, origin: &Origin) -> usize {
     let pending = context.state.events.outbox.forget(origin);
     let attempt = Attempt::Failed(Problem::new("TargetRemoved", "The target was removed."));
@@ -58,7 +59,7 @@ pub(super) fn forget(context: &mut Context<'_>, origin: &Origin) -> usize {
     pending.len()
 }
 
-/// Tells the run of a schedule, if the delivery belongs to one.
+/// Records a delivery attempt on the run of a schedule, if the delivery belongs to a schedule.
 fn report(context: &mut Context<'_>, origin: &Origin, token: &str, attempt: &Attempt) {
     let attempt = match attempt.clone() {
         Attempt::Delivered(task_arns) => schedules::Attempt::Delivered { task_arns },
@@ -89,7 +90,7 @@ fn fan_out(context: &mut Context<'_>, routed: &Routed) {
                 let text = format!("An event was dropped: matching it takes more than {MATCH_STEPS} steps.");
                 Some(Problem::new("PatternTooComplex", &text))
             };
-            // The time tells apart the revisions that a restored cluster uses again.
+            // The token includes the time, because a cluster that is restored from a backup reuses revision numbers.
             let (revision, number) = routed.position;
             let unique = format!("{revision}/{number}/{}/{key}/{id}", entry.at.unix_ms());
             let token = uuid(Ids::from_seed(fnv128(unique.as_bytes())).number());
@@ -109,7 +110,8 @@ fn fan_out(context: &mut Context<'_>, routed: &Routed) {
     }
 }
 
-/// Why a delivery would continue a loop between buses, or between rules and tasks.
+/// Returns the reason to drop a delivery that would continue a loop between buses, or between rules and tasks. Returns
+/// `None` if it may proceed.
 fn check_loop(
     context: &mut Context<'_>,
     origin: &Origin,

@@ -1,6 +1,6 @@
-//! The events of ECS, found by comparing what a command changed with what was there before.
+//! Derives ECS events by comparing the state before and after each command.
 //!
-//! The commands of ECS know nothing of events. While no rule could match, nothing is copied or compared.
+//! ECS commands know nothing of events. While no rule could match, nothing is copied or compared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::ecs::task::{ContainerStatus, Task};
 use crate::events::inbox::{Fact, Kind};
 use crate::state::State;
 
-/// The tables before a command, as far as rules could match their events.
+/// A copy of the ECS tables from before a command, limited to those whose events a rule could match.
 pub(crate) struct Before {
     tasks: Option<OrdMap<TaskId, Arc<Task>>>,
     instances: Option<OrdMap<InstanceId, Arc<ContainerInstance>>>,
@@ -35,7 +35,7 @@ impl Before {
         })
     }
 
-    /// Records the events of the command that was just applied.
+    /// Compares the state with this earlier copy, and records the events of the command that was just applied.
     pub(crate) fn emit(self, context: &mut Context<'_>) {
         let state = &*context.state;
         let (mut tasks, mut instances, mut services) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -69,7 +69,7 @@ impl Before {
     }
 }
 
-/// What a task event reports a change of.
+/// Returns the task properties whose change causes a task state change event.
 fn progress(task: &Task) -> impl PartialEq {
     let count = |status| task.observed.containers.iter().filter(|it| it.last_status == status).count();
     (
@@ -107,7 +107,7 @@ fn instance_event(before: &ContainerInstance, after: &ContainerInstance) -> Opti
 fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterator<Item = Fact> {
     let is_new =
         move |it: &&Deployment| !known.iter().any(|old| (old.id, old.rollout) == (it.id, it.rollout));
-    // Oldest first: a failure comes before the rollback that it causes.
+    // Emit the oldest deployment first, so that a failure comes before the rollback that it causes.
     service.deployments.iter().rev().filter(is_new).map(|it| Fact::Deployment {
         service: service.key.clone(),
         id: it.id,

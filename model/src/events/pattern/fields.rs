@@ -1,4 +1,4 @@
-//! An event as patterns see it: arrays are flattened, and the key `a.b` is `b` within `a`.
+//! An event prepared for pattern matching: arrays are flattened, and the key `a.b` becomes the field `b` within `a`.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use serde_json::{Map, Value};
 
 use crate::events::limits::PATTERN_DEPTH;
 
-/// The fields of an event, or of an object in it.
+/// The fields of an event, or of an object nested in it.
 #[derive(Debug, Default)]
 pub struct Fields<'a>(BTreeMap<&'a str, Node<'a>>);
 
-/// Everything that one key has.
+/// All values that an event has under one key, with arrays flattened.
 #[derive(Debug, Default)]
 pub(super) struct Node<'a> {
-    /// Texts, numbers, booleans and nulls.
+    /// The scalar values: strings, numbers, booleans and nulls.
     pub(super) leaves: Vec<&'a Value>,
     pub(super) objects: Vec<Fields<'a>>,
 }
@@ -21,7 +21,7 @@ pub(super) struct Node<'a> {
 // === impl Fields ===
 
 impl<'a> Fields<'a> {
-    /// The fields of an event. Anything but an object has none.
+    /// Returns the fields of an event. A JSON value that is not an object has no fields.
     pub fn of(event: &'a Value) -> Self {
         event.as_object().map(|object| Self::of_object(object, 1)).unwrap_or_default()
     }
@@ -42,7 +42,7 @@ impl<'a> Fields<'a> {
         fields
     }
 
-    /// Leaves out what is deeper than a pattern can be.
+    /// Adds a field, ignoring values that are nested deeper than a pattern can be.
     fn add(&mut self, key: &'a str, value: &'a Value, depth: usize) {
         if depth > PATTERN_DEPTH {
             return;

@@ -1,14 +1,15 @@
-//! Finds the patterns that match an event without trying all of them.
+//! Finds the patterns that match an event without evaluating all of them.
 //!
-//! Each pattern is filed under one field that it requires to have certain texts or prefixes: the one that the fewest other
-//! patterns share. Only patterns whose entry the event has, and those without such a field, are evaluated.
+//! Each pattern is indexed by one field for which it requires specific strings or prefixes, choosing the field whose
+//! values the fewest other patterns share. Only the patterns whose indexed value occurs in the event, and those without
+//! such a field, are evaluated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::matcher::Matcher;
 use super::{Field, Fields, Object, Pattern};
 
-/// Named patterns.
+/// An index of named event patterns.
 #[derive(Debug, Default)]
 pub struct Index {
     patterns: Vec<(String, Pattern)>,
@@ -16,31 +17,32 @@ pub struct Index {
     unfiled: Vec<usize>,
 }
 
-/// The result for one event, in the order in which the patterns were given.
+/// The patterns that match one event, in the order in which they were given to the index.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Matches {
     /// The names of the patterns that match.
     pub matched: Vec<String>,
-    /// The names of those that took too many steps.
+    /// The names of the patterns whose evaluation exceeded the step limit.
     pub undecided: Vec<String>,
 }
 
-/// The entries at one path.
+/// A node of the index tree: the patterns that are indexed under one field path.
 #[derive(Debug, Default)]
 struct Branch {
     children: BTreeMap<String, Branch>,
     texts: BTreeMap<String, Vec<usize>>,
-    /// By length, and then by prefix.
+    /// The numbers of the patterns that require a prefix, keyed by the prefix's length and then by the prefix.
     prefixes: BTreeMap<usize, BTreeMap<String, Vec<usize>>>,
 }
 
-/// A path, and the texts of which a matching event has one there. `true` marks a prefix.
+/// A field path, and the strings of which a matching event must have one at that path. `true` marks a string as a
+/// prefix.
 type Requirement<'a> = (Vec<&'a str>, Vec<(&'a str, bool)>);
 
 // === impl Index ===
 
 impl Index {
-    /// Files the patterns.
+    /// Builds the index of the named `patterns`.
     pub fn new(patterns: Vec<(String, Pattern)>) -> Self {
         let required: Vec<Vec<Requirement<'_>>> =
             patterns.iter().map(|(_, it)| requirements(&it.0, &[])).collect();
@@ -61,7 +63,7 @@ impl Index {
         Self { patterns, root, unfiled }
     }
 
-    /// Evaluates the patterns that could match.
+    /// Returns the patterns that match an event, evaluating only the candidates from the index.
     pub fn find(&self, event: &Fields<'_>) -> Matches {
         let mut found = Matches::default();
         for (name, pattern) in self.candidates(event).into_iter().map(|number| &self.patterns[number]) {
@@ -94,7 +96,8 @@ impl Branch {
         }
     }
 
-    /// `seen` has the addresses of the entries that were added, so a value that an array repeats costs little.
+    /// Adds the candidate patterns for `event` to `found`. `seen` holds pointers to the index entries that were already
+    /// added, so that a value that is repeated in an array costs little.
     fn collect(&self, event: &Fields<'_>, found: &mut BTreeSet<usize>, seen: &mut BTreeSet<*const usize>) {
         for (name, node) in event.iter() {
             let Some(branch) = self.children.get(name) else { continue };

@@ -1,26 +1,26 @@
-//! One value or comparison operator of a pattern.
+//! Matches one value of an event against a literal or a comparison operator of a pattern.
 
 use core::net::IpAddr;
 use std::ops::{Bound, RangeBounds as _};
 
 use serde_json::Value;
 
-/// Scanning this many bytes of a text counts as one step.
+/// The number of bytes of a string whose scan counts as one step of the match budget.
 const BYTES_PER_STEP: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(super) enum Matcher {
-    /// A text, a boolean or null.
+    /// Matches exactly this string, boolean or null.
     Equal(Value),
-    /// A single number is a range too, so that 1 and 1.0 are equal.
+    /// Matches a number in this range. A single number is stored as a range too, so that 1 and 1.0 are equal.
     Range(Bound<f64>, Bound<f64>),
     Prefix(String),
     Suffix(String),
-    /// The texts between the asterisks.
+    /// Matches a wildcard pattern, stored as the literal parts between its asterisks.
     Wildcard(Vec<String>),
-    /// Compares the value in lower case.
+    /// Applies the inner matcher to the value in lower case.
     IgnoreCase(Box<Matcher>),
-    /// An address and the length of its prefix.
+    /// Matches an IP address in a CIDR block, given as its network address and prefix length.
     Cidr(IpAddr, u32),
     Exists(bool),
     AnythingBut(Vec<Matcher>),
@@ -66,7 +66,7 @@ impl Matcher {
         matches!(self, Self::Exists(false))
     }
 
-    /// The steps that [`Self::matches`] takes.
+    /// Returns the number of budget steps that [`Self::matches`] takes for `leaf`.
     pub(super) fn cost(&self, leaf: &Value) -> usize {
         let scan = leaf.as_str().map_or(0, str::len) / BYTES_PER_STEP;
         match self {
@@ -87,7 +87,7 @@ impl Matcher {
         }
     }
 
-    /// The operators on texts, which `anything-but` can contain.
+    /// Parses a string operator such as `prefix` or `suffix`. These operators can also appear inside `anything-but`.
     fn of_text(name: &str, operand: &Value) -> Result<Self, String> {
         let affix = |make: fn(String) -> Self| match operand.as_object().filter(|it| it.len() == 1) {
             Some(object) => {
@@ -113,7 +113,8 @@ fn text<'a>(name: &str, operand: &'a Value) -> Result<&'a str, String> {
     operand.as_str().ok_or_else(|| format!("{name} must be a string"))
 }
 
-/// Character by character: `str::to_lowercase` treats a final sigma differently, which would break prefixes.
+/// Converts to lower case one character at a time. `str::to_lowercase` treats a final sigma differently, which would
+/// break prefix matching.
 fn lower(text: &str) -> String {
     text.chars().flat_map(char::to_lowercase).collect()
 }
@@ -196,7 +197,8 @@ fn wildcard(text: &str) -> Result<Matcher, String> {
     Ok(Matcher::Wildcard(parts))
 }
 
-/// Taking the first occurrence of each part is always right, so nothing backtracks.
+/// Returns whether `text` matches a wildcard pattern with the literal `parts`. Taking the first occurrence of each part
+/// is always correct, so no backtracking is needed.
 fn is_like(text: &str, parts: &[String]) -> bool {
     let [first, middle @ .., last] = parts else { return parts.first().is_some_and(|only| only == text) };
     let between = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));

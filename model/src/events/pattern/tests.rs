@@ -1,4 +1,4 @@
-//! The operators one by one, and properties of random patterns.
+//! Tests of each event pattern operator, and property tests with random patterns.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

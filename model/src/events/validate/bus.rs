@@ -1,4 +1,4 @@
-//! Event buses, and the tags of buses and rules.
+//! Validates the requests for event buses, and for the tags of buses and rules.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::events::{Bus, Command, DEFAULT_BUS, Tagged, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// CreateEventBus.
+/// Validates CreateEventBus.
 pub fn create(
     request: &pb::CreateEventBusRequest,
     region: &State,
@@ -34,7 +34,7 @@ pub fn create(
     Ok((response, Command::CreateBus { name: request.name().to_owned(), bus }.into()))
 }
 
-/// UpdateEventBus.
+/// Validates UpdateEventBus.
 pub fn update(
     request: &pb::UpdateEventBusRequest,
     region: &State,
@@ -51,7 +51,7 @@ pub fn update(
     Ok((response, Command::UpdateBus { name: name.to_owned(), description, log_config }.into()))
 }
 
-/// DeleteEventBus. Deleting one that does not exist is no error.
+/// Validates DeleteEventBus. Deleting a bus that does not exist succeeds.
 pub fn delete(
     request: &pb::DeleteEventBusRequest,
     region: &State,
@@ -63,7 +63,7 @@ pub fn delete(
     }
 }
 
-/// DescribeEventBus.
+/// Returns the result of DescribeEventBus.
 pub fn describe(
     request: &pb::DescribeEventBusRequest,
     region: &State,
@@ -83,7 +83,7 @@ pub fn describe(
     })
 }
 
-/// ListEventBuses.
+/// Returns the result of ListEventBuses.
 pub fn list(
     request: &pb::ListEventBusesRequest,
     region: &State,
@@ -95,7 +95,7 @@ pub fn list(
     Ok(pb::ListEventBusesResponse { event_buses, next_token: page.next_token })
 }
 
-/// TagResource.
+/// Validates TagResource for a bus or a rule.
 pub fn tag(
     request: &pb::TagResourceRequest,
     region: &State,
@@ -108,7 +108,7 @@ pub fn tag(
     ))
 }
 
-/// UntagResource.
+/// Validates UntagResource for a bus or a rule.
 pub fn untag(
     request: &pb::UntagResourceRequest,
     region: &State,
@@ -119,7 +119,7 @@ pub fn untag(
     Ok((pb::UntagResourceResponse {}, command.into()))
 }
 
-/// ListTagsForResource.
+/// Returns the result of ListTagsForResource for a bus or a rule.
 pub fn list_tags(
     request: &pb::ListTagsForResourceRequest,
     region: &State,

@@ -1,4 +1,5 @@
-//! Connections. Their parameters are sealed before they are proposed, and no response contains a secret value.
+//! Validates the requests for EventBridge connections. Their parameters are encrypted before they are proposed to the
+//! log, and no response contains a secret value.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,22 +15,23 @@ use crate::events::{Command, Connection, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Berth does not contact an endpoint before the first delivery, so a connection has no other state.
+/// The state that every connection reports. Berth does not contact an endpoint before the first delivery, so there is
+/// no other state.
 const AUTHORIZED: &str = "AUTHORIZED";
 
-/// Headers that describe the HTTP connection or the framing of a request.
+/// Headers that users cannot set, because they describe the HTTP connection or the framing of a request.
 const RESERVED_HEADERS: [&str; 8] =
     ["connection", "content-length", "expect", "host", "te", "trailer", "transfer-encoding", "upgrade"];
 
-/// The controller's sealing key.
+/// Encrypts and decrypts secrets with the controller's sealing key.
 pub trait Sealer {
-    /// Encrypts a value for a subject.
+    /// Encrypts `value`, binding it to `subject`.
     fn seal(&self, subject: &str, value: &str) -> Vec<u8>;
-    /// Decrypts it.
+    /// Decrypts a value that was encrypted for `subject`.
     fn unseal(&self, subject: &str, sealed: &[u8]) -> Result<String, ApiError>;
 }
 
-/// All parameters of a connection.
+/// Decrypts and returns all parameters of a connection, including its secrets.
 pub fn open(connection: &Connection, sealer: &dyn Sealer) -> Result<pb::ConnectionAuthParameters, ApiError> {
     let text = sealer.unseal(&Connection::seal_of(&connection.name), &connection.sealed)?;
     let parameters =
@@ -39,7 +41,7 @@ pub fn open(connection: &Connection, sealer: &dyn Sealer) -> Result<pb::Connecti
     })
 }
 
-/// CreateConnection.
+/// Validates CreateConnection.
 pub fn create(
     request: &pb::CreateConnectionRequest,
     sealer: &dyn Sealer,
@@ -74,7 +76,7 @@ pub fn create(
     Ok((response, Command::PutConnection(Box::new(connection)).into()))
 }
 
-/// UpdateConnection. What the request leaves out stays as it is.
+/// Validates UpdateConnection. Fields that the request omits are unchanged.
 pub fn update(
     request: &pb::UpdateConnectionRequest,
     sealer: &dyn Sealer,
@@ -112,7 +114,7 @@ pub fn update(
     Ok((response, Command::PutConnection(Box::new(connection)).into()))
 }
 
-/// DeleteConnection. API destinations that use it become inactive.
+/// Validates DeleteConnection. API destinations that use the connection become inactive.
 pub fn delete(
     request: &pb::DeleteConnectionRequest,
     region: &State,
@@ -130,7 +132,8 @@ pub fn delete(
     Ok((response, Command::DeleteConnection(known.name.clone()).into()))
 }
 
-/// DescribeConnection. No secret exists at `SecretArn`, but the CDK needs it for a policy.
+/// Returns the result of DescribeConnection. No secret exists at its `SecretArn`, but the CDK needs the ARN for an IAM
+/// policy.
 pub fn describe(
     request: &pb::DescribeConnectionRequest,
     region: &State,
@@ -153,7 +156,7 @@ pub fn describe(
     })
 }
 
-/// ListConnections.
+/// Returns the result of ListConnections.
 pub fn list(
     request: &pb::ListConnectionsRequest,
     region: &State,
@@ -169,7 +172,7 @@ pub fn list(
     Ok(pb::ListConnectionsResponse { connections, next_token: page.next_token })
 }
 
-/// The message does not repeat the value, which may be a secret.
+/// Validates an HTTP header. The error message does not include the header's value, which may be a secret.
 pub(super) fn check_header(name: &str, value: &str) -> Result<(), ApiError> {
     let is_token = |it: u8| it.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&it);
     if name.is_empty() || !name.bytes().all(is_token) || value.chars().any(|it| it.is_control() && it != '\t')
@@ -182,7 +185,7 @@ pub(super) fn check_header(name: &str, value: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The message does not repeat the URL, which may be a secret.
+/// Validates an HTTP or HTTPS URL. The error message does not include the URL, which may be a secret.
 pub(super) fn check_url(field: &str, url: &str) -> Result<(), ApiError> {
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://")).unwrap_or_default();
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
@@ -235,7 +238,8 @@ fn check(kind: &str, all: &pb::ConnectionAuthParameters) -> Result<(), ApiError>
     headers.try_for_each(|it| check_header(it.key(), it.value()))
 }
 
-/// As Protocol Buffers merges messages, except that lists of parameters are replaced.
+/// Merges `new` into `all` as Protocol Buffers merges messages, except that lists of parameters are replaced instead of
+/// appended to.
 fn merge(all: &mut pb::ConnectionAuthParameters, new: &pb::ConnectionAuthParameters) {
     if new.invocation_http_parameters.is_some() {
         all.invocation_http_parameters = None;

@@ -1,4 +1,4 @@
-//! API destinations.
+//! Validates the requests for EventBridge API destinations.
 
 use berth_proto::events::v1 as pb;
 
@@ -10,11 +10,11 @@ use crate::events::{ApiDestination, Command, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Requests per second, unless another rate is given. Source: EventBridge quotas.
+/// The default rate limit of an API destination, in requests per second. Source: EventBridge quotas.
 const DEFAULT_RATE: u32 = 300;
 const METHODS: [&str; 7] = ["POST", "GET", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE"];
 
-/// CreateApiDestination.
+/// Validates CreateApiDestination.
 pub fn create(
     request: &pb::CreateApiDestinationRequest,
     region: &State,
@@ -56,7 +56,7 @@ pub fn create(
     Ok((response, store(destination)?.into()))
 }
 
-/// UpdateApiDestination. Pending deliveries use the new settings.
+/// Validates UpdateApiDestination. Pending deliveries use the new settings.
 pub fn update(
     request: &pb::UpdateApiDestinationRequest,
     region: &State,
@@ -91,7 +91,7 @@ pub fn update(
     Ok((response, store(destination)?.into()))
 }
 
-/// DeleteApiDestination.
+/// Validates DeleteApiDestination.
 pub fn delete(
     request: &pb::DeleteApiDestinationRequest,
     region: &State,
@@ -101,7 +101,7 @@ pub fn delete(
     Ok((pb::DeleteApiDestinationResponse {}, Command::DeleteDestination(name).into()))
 }
 
-/// DescribeApiDestination.
+/// Returns the result of DescribeApiDestination.
 pub fn describe(
     request: &pb::DescribeApiDestinationRequest,
     region: &State,
@@ -122,7 +122,7 @@ pub fn describe(
     })
 }
 
-/// ListApiDestinations.
+/// Returns the result of ListApiDestinations.
 pub fn list(
     request: &pb::ListApiDestinationsRequest,
     region: &State,

@@ -1,4 +1,4 @@
-//! PutEvents and TestEventPattern.
+//! Validates PutEvents and TestEventPattern requests.
 
 use berth_proto::events::v1 as pb;
 use serde_json::Value;
@@ -15,10 +15,10 @@ use crate::events::{Command, view};
 use crate::state::State;
 use crate::validate::{Admission, Decided};
 
-/// The end of the year 9999, after which a time has no RFC 3339 form.
+/// The Unix time of the last second of the year 9999. Later times cannot be formatted as RFC 3339.
 const LAST_SECOND: i64 = 253_402_300_799;
 
-/// PutEvents. Events on a bus where no rule listens are not stored.
+/// Validates PutEvents. Events for a bus on which no rule could be triggered are not stored.
 pub fn put(
     request: &pb::PutEventsRequest,
     region: &State,
@@ -51,7 +51,7 @@ pub fn put(
     Ok((pb::PutEventsResponse { failed_entry_count, entries }, command))
 }
 
-/// TestEventPattern.
+/// Returns the result of TestEventPattern.
 pub fn test(
     request: &pb::TestEventPatternRequest,
     _: &State,
@@ -77,7 +77,7 @@ pub(super) fn parse_pattern(text: &str) -> Result<Pattern, ApiError> {
     })
 }
 
-/// The event of an entry, or the entry's error code and message.
+/// Builds the event for one PutEvents entry, or returns the entry's error code and message.
 fn compose(
     entry: &pb::PutEventsRequestEntry,
     id: u128,
@@ -107,7 +107,7 @@ fn compose(
     if text.len() > EVENT_BYTES {
         return Err(("InvalidArgument", format!("An event can have at most {EVENT_BYTES} bytes.")));
     }
-    // The whole event is one level deeper than its detail, and the parser's depth is limited.
+    // Parse the whole event too: it is nested one level deeper than its detail, and the JSON parser's depth is limited.
     let is_object = |text: &str| serde_json::from_str::<Value>(text).is_ok_and(|value| value.is_object());
     if !is_object(detail) || !is_object(&text) {
         return Err(("MalformedDetail", "Detail is malformed.".to_owned()));

@@ -1,4 +1,4 @@
-//! Rules.
+//! Validates the requests for EventBridge rules.
 
 use berth_proto::events::v1 as pb;
 
@@ -10,7 +10,7 @@ use crate::events::{Command, DEFAULT_BUS, Rule, RuleKey, RuleSpec, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// PutRule. It replaces the settings of a rule that exists, but not its targets or tags.
+/// Validates PutRule. For an existing rule, it replaces the settings, but not the targets or tags.
 pub fn put(request: &pb::PutRuleRequest, region: &State, _: &mut Admission) -> Accepted<pb::PutRuleResponse> {
     check_name("Name", request.name(), 64)?;
     let key = RuleKey::new(view::bus(request.event_bus_name(), region)?, request.name());
@@ -36,7 +36,7 @@ pub fn put(request: &pb::PutRuleRequest, region: &State, _: &mut Admission) -> A
     Ok((response, Command::PutRule { key, spec, tags: tags(&request.tags)? }.into()))
 }
 
-/// EnableRule.
+/// Validates EnableRule.
 pub fn enable(
     request: &pb::EnableRuleRequest,
     region: &State,
@@ -46,7 +46,7 @@ pub fn enable(
     Ok((pb::EnableRuleResponse {}, Command::EnableRule { key, is_enabled: true }.into()))
 }
 
-/// DisableRule. Pending deliveries are still made.
+/// Validates DisableRule. The rule's pending deliveries are still attempted.
 pub fn disable(
     request: &pb::DisableRuleRequest,
     region: &State,
@@ -56,7 +56,7 @@ pub fn disable(
     Ok((pb::DisableRuleResponse {}, Command::EnableRule { key, is_enabled: false }.into()))
 }
 
-/// DeleteRule. Deleting one that does not exist is no error.
+/// Validates DeleteRule. Deleting a rule that does not exist succeeds.
 pub fn delete(
     request: &pb::DeleteRuleRequest,
     region: &State,
@@ -66,7 +66,7 @@ pub fn delete(
     Ok((pb::DeleteRuleResponse {}, Command::DeleteRule(key).into()))
 }
 
-/// DescribeRule.
+/// Returns the result of DescribeRule.
 pub fn describe(
     request: &pb::DescribeRuleRequest,
     region: &State,
@@ -87,7 +87,7 @@ pub fn describe(
     })
 }
 
-/// ListRules.
+/// Returns the result of ListRules.
 pub fn list(request: &pb::ListRulesRequest, region: &State) -> Result<pb::ListRulesResponse, ApiError> {
     let all = region.events.rules_of(view::bus(request.event_bus_name(), region)?);
     let rules = all.filter(|rule| rule.key.name.starts_with(request.name_prefix()));
@@ -96,7 +96,7 @@ pub fn list(request: &pb::ListRulesRequest, region: &State) -> Result<pb::ListRu
     Ok(pb::ListRulesResponse { rules, next_token: page.next_token })
 }
 
-/// ListRuleNamesByTarget.
+/// Returns the result of ListRuleNamesByTarget.
 pub fn list_by_target(
     request: &pb::ListRuleNamesByTargetRequest,
     region: &State,

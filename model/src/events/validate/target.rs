@@ -1,4 +1,5 @@
-//! The targets of rules. What a target names need not exist yet, as on AWS.
+//! Validates the requests for the targets of EventBridge rules. As on AWS, the resource that a target names need not
+//! exist yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::events::{Command, RuleKey, RuleTarget, view};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// PutTargets. All of them are stored, or none.
+/// Validates PutTargets. Either all of the request's targets are stored, or none.
 pub fn put(
     request: &pb::PutTargetsRequest,
     region: &State,
@@ -44,7 +45,7 @@ pub fn put(
     Ok((response, Command::PutTargets { key, targets }.into()))
 }
 
-/// RemoveTargets. An unknown id is no error.
+/// Validates RemoveTargets. Unknown target ids are ignored.
 pub fn remove(
     request: &pb::RemoveTargetsRequest,
     region: &State,
@@ -58,7 +59,7 @@ pub fn remove(
     Ok((response, Command::RemoveTargets { key, ids: request.ids.clone() }.into()))
 }
 
-/// ListTargetsByRule.
+/// Returns the result of ListTargetsByRule.
 pub fn list(
     request: &pb::ListTargetsByRuleRequest,
     region: &State,
@@ -84,7 +85,7 @@ fn parse(spec: &pb::Target, key: &RuleKey, region: &State) -> Result<Target, Api
         ));
     }
     let policy = spec.retry_policy.unwrap_or_default();
-    // Terraform sends 0 for an age that is not set.
+    // Terraform sends 0 for a maximum event age that is not set.
     let age = policy.maximum_event_age_in_seconds.filter(|age| *age != 0);
     let target = Target {
         destination: destination(spec, region)?,

@@ -1,4 +1,4 @@
-//! Tokens, ownership, renewal and re-sealing, from request to state.
+//! Tests of join tokens, instance ownership, key renewal and re-sealing, from request to state.
 
 use super::*;
 use crate::host::limits::PREVIOUS_KEY_GRACE;
@@ -11,7 +11,7 @@ fn hashed(hash: &str) -> HashedToken {
     HashedToken { id: "BKJ1".to_owned(), hash: hash.to_owned() }
 }
 
-/// A cluster `prod` with a token for it.
+/// Creates a world with a cluster `prod` and a join token for that cluster.
 fn world(max_uses: u32) -> (World, Timestamp) {
     let mut world = World::new();
     world.cluster("prod");

@@ -1,4 +1,4 @@
-//! Access keys.
+//! Applies the commands for access keys.
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
@@ -24,7 +24,7 @@ pub(crate) fn delete(context: &mut Context<'_, Installation>, id: &str) -> Reply
     APPLIED
 }
 
-/// Controllers tell what they saw in any order; the latest counts.
+/// Records when access keys were last used. Controllers report uses in any order, so the latest time wins.
 pub(crate) fn note_use(context: &mut Context<'_, Installation>, uses: &[(String, Timestamp)]) -> Reply {
     let mut reply = UNCHANGED;
     for (id, at) in uses {

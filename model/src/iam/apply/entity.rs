@@ -1,4 +1,4 @@
-//! Users, groups, managed policies and instance profiles.
+//! Applies the commands for IAM users, groups, managed policies and instance profiles.
 //!
 //! References are checked again here, because another request may have been applied since the validation.
 
@@ -79,14 +79,15 @@ fn put_group(state: &mut Installation, name: &str, group: &Group) -> Reply {
     APPLIED
 }
 
-/// Built-in policies differ between versions, so `apply` must not look at them.
+/// Checks that the attached customer managed policies exist. Built-in policies differ between Berth versions, so
+/// `apply` must not depend on them.
 fn check_policies(state: &Installation, attached: &BTreeSet<String>) -> Result<(), Rejection> {
     let local = crate::iam::entity::arn("policy", "/", "", &state.scope);
     let missing = attached.iter().find(|arn| arn.starts_with(&local) && state.policy_by_arn(arn).is_none());
     missing.map_or(Ok(()), |arn| Err(gone("policy", arn)))
 }
 
-/// Replaces the entity that was called `name` by its next generation.
+/// Replaces the entity stored under `name` with `next`, which must be its next generation.
 fn put<T: Clone>(
     table: &mut OrdMap<String, Arc<T>>,
     header: fn(&T) -> &Header,

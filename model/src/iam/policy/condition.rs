@@ -10,7 +10,7 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use super::json::{Field, Mistake, Node, Value};
 use super::pattern::{Matcher, Pattern, Syntax};
 
-/// Each operator, how it compares, and whether it is negated.
+/// The condition operators, as (name, comparison, whether it is negated).
 const OPERATORS: [(&str, Test, bool); 27] = [
     ("StringEquals", Test::String, false),
     ("StringNotEquals", Test::String, true),
@@ -41,9 +41,9 @@ const OPERATORS: [(&str, Test, bool); 27] = [
     ("Null", Test::Null, false),
 ];
 
-/// One key under one operator.
+/// The test of one condition key with one operator.
 pub(super) struct Condition {
-    /// The key as it was written.
+    /// The condition key as written in the policy.
     name: String,
     /// The key in lower case.
     pub(super) key: String,
@@ -143,7 +143,8 @@ impl Condition {
         }
     }
 
-    /// Whether it lists the values that its key may have.
+    /// Whether the condition is an allow list for its key: a string, ARN or IP address match that is not negated and
+    /// has no `IfExists`.
     pub(super) fn lists_values(&self) -> bool {
         let Operator { test, is_negated, if_exists, .. } = self.operator;
         let is_list =
@@ -151,7 +152,7 @@ impl Condition {
         is_list && !is_negated && !if_exists
     }
 
-    /// Its key, and the variables in its values.
+    /// Returns the condition's key and the policy variables in its values.
     pub(super) fn context_keys(&self) -> impl Iterator<Item = &str> {
         let patterns = self.operands.iter().flat_map(|operand| match operand {
             Operand::Text(pattern) | Operand::IgnoreCase(pattern) => std::slice::from_ref(pattern),
@@ -206,7 +207,7 @@ impl Operand {
         })
     }
 
-    /// A value of the wrong type matches nothing.
+    /// Whether a value from the request matches this operand. A value of the wrong type never matches.
     fn matches(&self, value: &str, matcher: &Matcher<'_>) -> bool {
         match self {
             Self::Text(pattern) => pattern.matches(value, matcher),
@@ -237,7 +238,8 @@ fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// A Unix time in seconds, or a date in the W3C profile of ISO 8601. The default time zone is UTC.
+/// Parses a Unix time in seconds, or a date in the W3C profile of ISO 8601, into Unix milliseconds. The default time
+/// zone is UTC.
 fn unix_ms(text: &str) -> Option<i64> {
     if let Ok(seconds) = text.parse::<i64>() {
         return seconds.checked_mul(1_000);

@@ -37,12 +37,12 @@ impl Context {
         self.set("aws:EpochTime", time.timestamp().to_string());
     }
 
-    /// The values of a key.
+    /// Returns the values of a condition key, or an empty slice if the key is absent.
     pub fn get(&self, key: &str) -> &[String] {
         self.values(&key.to_lowercase())
     }
 
-    /// The values of a key that is already in lower case.
+    /// Returns the values of a condition key that is already in lower case.
     pub(super) fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }

@@ -1,4 +1,4 @@
-//! The result of an evaluation, and its explanation in AWS's words.
+//! The result of a policy evaluation, and its explanation in the wording that AWS uses.
 
 use std::fmt;
 
@@ -7,22 +7,21 @@ use super::{Document, ParseError, Position, Request};
 /// Whether a request is allowed, and what decided it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
-    /// This statement allows it, and nothing else objects.
+    /// This statement allows the request, and no other policy blocks it.
     Allowed(Match<'a>),
-    /// This statement denies it.
+    /// This statement denies the request.
     ExplicitDeny(Match<'a>),
-    /// No policy of this layer allows it.
+    /// No policy in this layer allows the request.
     ImplicitDeny(Layer),
     /// A stored policy does not parse. It might contain a `Deny`, so it denies everything.
     Invalid {
-        /// The layer of the policy.
         layer: Layer,
-        /// Its name.
+        /// The policy's name.
         policy: &'a str,
-        /// Its first mistake.
+        /// The first error in the policy.
         error: &'a ParseError,
     },
-    /// The evaluation reached its limit of steps.
+    /// The evaluation reached its step limit, so the request is denied.
     TooComplex,
 }
 
@@ -44,16 +43,15 @@ pub enum Layer {
 /// A statement that applies to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Match<'a> {
-    /// The layer of its policy.
+    /// The type of the policy that contains the statement.
     pub layer: Layer,
-    /// The name of its policy.
+    /// The name of the policy that contains the statement.
     pub policy: &'a str,
-    /// Its index in the policy, starting at 0.
+    /// The statement's index in the policy, starting at 0.
     pub index: usize,
-    /// Its `Sid`.
     pub sid: Option<&'a str>,
     pub(super) document: &'a Document,
-    /// The byte offsets of its braces.
+    /// The byte offsets of the statement's opening and closing braces.
     pub(super) braces: (usize, usize),
 }
 
@@ -65,7 +63,8 @@ impl Decision<'_> {
         matches!(self, Self::Allowed(_))
     }
 
-    /// The end of a sentence that starts with "User ... is (not) authorized to perform ...".
+    /// Returns the reason for the decision, as the end of a sentence that starts with "User ... is (not) authorized to
+    /// perform ...".
     pub fn reason(&self, action: &str) -> String {
         match self {
             Self::Allowed(by) => format!("with an allow in {by}"),
@@ -80,7 +79,7 @@ impl Decision<'_> {
         }
     }
 
-    /// The message of the `AccessDeniedException`.
+    /// Returns the message for the `AccessDeniedException`.
     pub fn denial(&self, request: &Request<'_>) -> String {
         let Request { caller, action, resource, .. } = request;
         let (caller, reason) = (caller.name(), self.reason(action));
@@ -105,7 +104,7 @@ impl fmt::Display for Layer {
 // === impl Match ===
 
 impl Match<'_> {
-    /// Where the statement starts and ends in its document.
+    /// Returns the start and end positions of the statement in its document.
     pub fn positions(&self) -> (Position, Position) {
         let (text, (start, end)) = (self.document.text(), self.braces);
         (Position::of(start, text), Position::of(end, text))

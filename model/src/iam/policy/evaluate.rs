@@ -1,4 +1,4 @@
-//! AWS's order of evaluation within one account.
+//! Evaluates policies in the order that AWS uses within one account.
 //!
 //! An explicit deny in any policy wins. Then a resource or trust policy can allow a caller that it names. Otherwise the
 //! identity-based policies, the permissions boundary and the session policies must each allow the request.
@@ -10,39 +10,38 @@ use super::principal::Naming;
 use super::statement::{Effect, Query};
 use super::{Caller, Context, Decision, Document, Kind, Layer, Match};
 
-/// Missing keys that are reported for one request, which bounds the size of a simulation's response.
+/// The maximum number of missing condition keys reported for one request. This bounds the size of a simulation's
+/// response.
 const MISSING_KEYS: usize = 100;
 
-/// One action on one resource.
+/// A request to authorise: one action on one resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Who makes it.
     pub caller: Caller<'a>,
-    /// Such as `ecs:RunTask`.
+    /// The IAM action, such as `ecs:RunTask`.
     pub action: &'a str,
     /// An ARN, or `*` for an action without resources.
     pub resource: &'a str,
-    /// Its condition keys.
+    /// The request's condition keys.
     pub context: &'a Context,
 }
 
 /// A policy and the name by which decisions refer to it.
 #[derive(Clone, Copy, Debug)]
 pub struct Attached<'a> {
-    /// The ARN of a managed policy, or the name of any other.
+    /// The ARN of a managed policy, or the name of any other policy.
     pub name: &'a str,
-    /// The policy.
     pub document: &'a Document,
 }
 
 /// All policies that apply to a request.
 #[derive(Clone, Debug, Default)]
 pub struct Policies<'a> {
-    /// Those of the user and its groups, or of the role.
+    /// The identity-based policies of the user and its groups, or of the role.
     pub identity: Vec<Attached<'a>>,
     /// The permissions boundary of the user or role.
     pub boundary: Option<Attached<'a>>,
-    /// `None` if the session was created without policies.
+    /// The session policies. `None` if the session was created without policies.
     pub session: Option<Vec<Attached<'a>>>,
     /// The policy of the resource.
     pub resource: Option<Attached<'a>>,
@@ -50,10 +49,10 @@ pub struct Policies<'a> {
     pub trust: Option<Attached<'a>>,
 }
 
-/// The statement of a layer that allows a request and names the caller most closely.
+/// The statement in a policy layer that allows the request and names the caller most specifically, if any.
 type Allow<'a> = Option<(Naming, Match<'a>)>;
 
-/// Decides a request.
+/// Decides whether the policies allow a request.
 pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<'a> {
     let query = policies.query(request);
     let decision = decide(&query, policies).map_or_else(|denial| denial, Decision::Allowed);
@@ -63,7 +62,7 @@ pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<
 // === impl Policies ===
 
 impl<'a> Policies<'a> {
-    /// The condition keys that statements about the request's action refer to and that the request lacks.
+    /// Returns the condition keys that are missing from the request but used by statements that cover its action.
     pub fn missing_keys(&self, request: &Request<'_>) -> BTreeSet<&'a str> {
         let query = self.query(request);
         let all = self.identity.iter().chain(&self.boundary).chain(&self.resource);
@@ -112,11 +111,12 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
     Ok(granted)
 }
 
-/// Looks at every statement of a layer, and fails at the first that denies the request.
+/// Checks every statement in a layer, and returns the best `Allow`. Fails at the first statement that denies the
+/// request.
 fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
     let kind = match layer {
         Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
-        // The laxer of the two kinds. Each policy was checked for its own kind when it was stored.
+        // `Repository` is less strict than `Resource`. Each policy was validated as its own kind when it was stored.
         Layer::Resource => Kind::Repository,
         Layer::Trust => Kind::Trust,
     };

@@ -9,10 +9,10 @@ use serde::de::IgnoredAny;
 
 use super::{ParseError, Position};
 
-/// A policy has six levels: document, statements, statement, conditions, keys and values.
+/// The maximum nesting depth. A policy has six levels: document, statements, statement, conditions, keys and values.
 const DEPTH: usize = 8;
 
-/// A value and its byte range.
+/// A JSON value and its byte range in the document.
 pub(super) struct Node {
     pub(super) span: Range<usize>,
     pub(super) value: Value,
@@ -35,7 +35,7 @@ pub(super) struct Field {
     pub(super) node: Node,
 }
 
-/// A mistake at a byte offset.
+/// A parse error at a byte offset.
 pub(super) struct Mistake {
     at: usize,
     message: String,
@@ -46,13 +46,13 @@ struct Scanner<'a> {
     at: usize,
 }
 
-/// Parses a document. An object must not have the same name twice.
+/// Parses a JSON document. Duplicate names in an object are an error.
 pub(super) fn parse(text: &str) -> Result<Node, Mistake> {
     serde_json::from_str::<IgnoredAny>(text).map_err(|error| syntax(&error, text, 0))?;
     Scanner { text, at: 0 }.node(0)
 }
 
-/// The mistake that `serde_json` found in a text that starts at `offset`.
+/// Converts a `serde_json` syntax error in `text`, which starts at byte `offset` of the document, into a `Mistake`.
 fn syntax(error: &serde_json::Error, text: &str, offset: usize) -> Mistake {
     let lines: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
     let full = error.to_string();
@@ -80,7 +80,7 @@ impl Node {
         Mistake::new(self.span.start, message)
     }
 
-    /// The items of an array, or the value itself: the language accepts either nearly everywhere.
+    /// Returns the items of an array, or else the value itself: the policy language accepts either nearly everywhere.
     pub(super) fn items(&self) -> &[Self] {
         if let Value::Array(items) = &self.value { items } else { std::slice::from_ref(self) }
     }
@@ -145,7 +145,7 @@ impl Scanner<'_> {
     fn string(&mut self) -> Result<String, Mistake> {
         let rest = &self.text[self.at..];
         let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-        // The first check skips strings without decoding them, so it accepts a lone surrogate.
+        // The initial syntax check skips strings without decoding them, so a lone surrogate is only detected here.
         let text = stream.next().transpose().map_err(|error| syntax(&error, rest, self.at))?;
         self.at += stream.byte_offset();
         Ok(text.unwrap_or_default())

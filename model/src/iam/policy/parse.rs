@@ -1,4 +1,4 @@
-//! The grammar of a policy: from text to statements, or to the first mistake.
+//! Parses the text of a policy into statements, or returns the first error.
 
 use super::json::{self, Field, Mistake, Node};
 use super::pattern::{Pattern, Syntax};
@@ -113,7 +113,7 @@ impl<'a> Object<'a> {
         self.node.mistake(format!("Missing required field {name}."))
     }
 
-    /// The element of this name, or its `Not` form.
+    /// Parses the element with this name, or its negated form, such as `NotAction`.
     fn element<T>(
         &self,
         name: &str,

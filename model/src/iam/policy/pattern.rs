@@ -14,16 +14,16 @@ const BYTES_PER_STEP: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Pattern(Vec<Token>);
 
-/// Which characters of a text are special.
+/// The special syntax that is recognised when a pattern is parsed.
 #[derive(Clone, Copy)]
 pub(super) struct Syntax {
-    /// `*` and `?`.
+    /// Whether `*` and `?` are wildcards.
     pub(super) wildcards: bool,
-    /// `${key}`, which needs version 2012-10-17.
+    /// Whether `${key}` is a policy variable, which requires policy version 2012-10-17.
     pub(super) variables: bool,
 }
 
-/// The context of one evaluation, and the steps that it has left.
+/// The condition keys of one policy evaluation, and its remaining step budget.
 pub(super) struct Matcher<'a> {
     pub(super) context: &'a Context,
     steps: Cell<usize>,
@@ -67,7 +67,7 @@ impl Pattern {
         Ok(pattern)
     }
 
-    /// The six parts of an ARN pattern, or the whole pattern if it has fewer.
+    /// Splits an ARN pattern into its six parts. Returns the whole pattern as one part if it has fewer.
     pub(super) fn into_arn_parts(self) -> Vec<Self> {
         let (mut parts, mut part) = (Vec::new(), Self::default());
         for token in &self.0 {
@@ -87,7 +87,7 @@ impl Pattern {
         if parts.len() == 6 { parts } else { vec![self] }
     }
 
-    /// The names of its variables.
+    /// Returns the names of the policy variables in the pattern.
     pub(super) fn variables(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|token| match token {
             Token::Variable(variable) => Some(variable.name.as_str()),
@@ -98,7 +98,7 @@ impl Pattern {
     /// Whether the whole text matches. A variable without a value matches nothing.
     pub(super) fn matches(&self, text: &str, matcher: &Matcher<'_>) -> bool {
         let (mut rest, mut next) = (text, 0);
-        // After a mismatch, only the last `*` has to take one more character.
+        // After a mismatch, it is enough to backtrack to the last `*` and let it consume one more character.
         let mut retry = None;
         while matcher.spend(0) {
             let after = match self.0.get(next) {
@@ -147,7 +147,7 @@ impl Pattern {
         }
     }
 
-    /// Adds what stands between the braces: `key`, `key, 'default'` or an escaped character.
+    /// Parses and appends the contents of `${...}`: `key`, `key, 'default'` or an escaped character.
     fn push_variable(&mut self, inside: &str) -> Result<(), String> {
         if ["*", "?", "$"].contains(&inside) {
             inside.chars().for_each(|char| self.push(char));
@@ -179,7 +179,7 @@ fn skip(text: &str) -> Option<&str> {
 // === impl Variable ===
 
 impl Variable {
-    /// A multivalued key cannot be a variable.
+    /// Returns the variable's value for this request. A multivalued key cannot be used as a variable.
     fn value<'a>(&'a self, matcher: &'a Matcher<'_>) -> Option<&'a str> {
         matcher.spend(self.key.len());
         match matcher.context.values(&self.key) {
@@ -197,13 +197,13 @@ impl<'a> Matcher<'a> {
         Self { context, steps: Cell::new(EVALUATION_STEPS) }
     }
 
-    /// Counts one step that reads so many bytes, and returns whether the evaluation may continue.
+    /// Charges the step budget for one step that reads `bytes` bytes, and returns whether the evaluation may continue.
     pub(super) fn spend(&self, bytes: usize) -> bool {
         self.steps.set(self.steps.get().saturating_sub(1 + bytes / BYTES_PER_STEP));
         !self.is_exhausted()
     }
 
-    /// If so, the results of all matches are meaningless.
+    /// Whether the step budget is used up. If it is, all match results are meaningless.
     pub(super) fn is_exhausted(&self) -> bool {
         self.steps.get() == 0
     }

@@ -2,7 +2,7 @@
 
 use super::json::{Mistake, Node, Value};
 
-/// Who makes a request.
+/// The principal that makes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller<'a> {
     /// An IAM user.
@@ -26,18 +26,19 @@ pub enum Caller<'a> {
     },
 }
 
-/// How closely a statement names the caller. It determines which other policies must also allow the request.
+/// How specifically a statement's `Principal` names the caller. This determines which other policies must also allow
+/// the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Naming {
-    /// Its account. The caller's own policies decide.
+    /// The statement names the caller's account, so the caller's own policies decide.
     Account,
-    /// Its role. The permissions boundary and the session policy still apply.
+    /// The statement names the caller's role. The permissions boundary and the session policy still apply.
     Role,
-    /// The caller itself, or everyone.
+    /// The statement names the caller itself, or everyone.
     Caller,
 }
 
-/// One entry of the element.
+/// One entry of a `Principal` or `NotPrincipal` element.
 pub(super) enum Principal {
     Everyone,
     /// `{"AWS": "*"}`, which does not include web identities.
@@ -46,7 +47,7 @@ pub(super) enum Principal {
     Arn(String),
     Service(String),
     Federated(String),
-    /// An S3 identity, which no caller has.
+    /// An S3 canonical user id. It never matches a caller.
     CanonicalUser,
 }
 
@@ -127,7 +128,7 @@ impl Principal {
 // === impl Caller ===
 
 impl<'a> Caller<'a> {
-    /// How messages name it.
+    /// Returns the ARN or service name that identifies the caller in messages.
     pub fn name(self) -> &'a str {
         match self {
             Self::User { arn } | Self::Session { arn, .. } => arn,

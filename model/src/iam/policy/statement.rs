@@ -8,7 +8,8 @@ use super::json::Mistake;
 use super::pattern::{Matcher, Pattern};
 use super::principal::{Caller, Naming, Principal};
 
-/// A condition on one of these keys makes a statement for every principal non-public.
+/// Condition keys that restrict the caller: a statement with a wildcard principal is not public if it has a condition
+/// on one of them.
 const LIMITING_KEYS: [&str; 9] = [
     "aws:principalaccount",
     "aws:principalarn",
@@ -22,11 +23,11 @@ const LIMITING_KEYS: [&str; 9] = [
 ];
 
 pub(super) struct Statement {
-    /// Its bytes in the document.
+    /// The statement's byte range in the document.
     pub(super) span: Range<usize>,
     pub(super) sid: Option<String>,
     pub(super) effect: Effect,
-    /// In lower case.
+    /// The action patterns, in lower case.
     pub(super) actions: Element<Pattern>,
     pub(super) resources: Option<Element<Pattern>>,
     pub(super) principals: Option<Element<Principal>>,
@@ -41,7 +42,7 @@ pub(super) enum Effect {
 
 /// `Action`, `Resource` or `Principal`, or its `Not` form.
 pub(super) struct Element<T> {
-    /// The byte offset of its name.
+    /// The byte offset of the element's name in the document.
     pub(super) at: usize,
     pub(super) is_negated: bool,
     pub(super) items: Vec<T>,
@@ -51,7 +52,7 @@ pub(super) struct Element<T> {
 pub(super) struct Query<'a> {
     pub(super) caller: Caller<'a>,
     pub(super) has_boundary: bool,
-    /// In lower case.
+    /// The requested action, in lower case.
     pub(super) action: String,
     pub(super) resource: &'a str,
     pub(super) matcher: Matcher<'a>,
@@ -60,7 +61,8 @@ pub(super) struct Query<'a> {
 // === impl Statement ===
 
 impl Statement {
-    /// How the statement names the caller, if it applies to the request.
+    /// Returns how specifically the statement names the caller, or `None` if the statement does not apply to the
+    /// request.
     pub(super) fn applies(&self, query: &Query<'_>) -> Option<Naming> {
         let Query { action, resource, matcher, .. } = query;
         if !self.actions.covers(action, matcher) {
@@ -73,7 +75,7 @@ impl Statement {
         applies.then_some(naming)
     }
 
-    /// Why a policy of this kind cannot have the statement.
+    /// Returns an error if the statement is not valid in a policy of this kind.
     pub(super) fn misuse(&self, kind: Kind) -> Option<Mistake> {
         let (at, message) = match (kind, &self.principals, &self.resources) {
             (Kind::Identity, Some(principals), _) => {
@@ -115,13 +117,14 @@ impl Statement {
         }
         let is_exempt = match self.effect {
             Effect::Allow => closest.is_some(),
-            // AWS denies a principal that has a permissions boundary even if NotPrincipal names it.
+            // AWS denies a principal that has a permissions boundary even if `NotPrincipal` names it.
             Effect::Deny => closest > Some(Naming::Account) && !query.has_boundary,
         };
         (!is_exempt).then_some(Naming::Caller)
     }
 
-    /// An `Allow` for a web identity must test `sub`. Otherwise it would admit every user of a public provider.
+    /// Whether the statement restricts the `sub` claim of a web identity; always true for other callers. An `Allow`
+    /// that does not test `sub` would admit every user of a public provider.
     fn limits_subject(&self, query: &Query<'_>) -> bool {
         let Caller::Federated { provider_arn } = query.caller else { return true };
         let Some((_, place)) = provider_arn.split_once(":oidc-provider/") else { return false };

@@ -1,4 +1,4 @@
-//! What the tests of the policy language share.
+//! Fixtures shared by the tests of the policy language.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Access keys: those of administrators, those with a preset role, and those of IAM users.
+//! Validates requests for access keys: administrator keys, keys with a preset role, and keys of IAM users.
 
 use std::time::Duration;
 
@@ -17,22 +17,22 @@ use crate::iam::preset::{self, Preset};
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
-/// Characters of a description.
+/// The maximum length of a key's description, in characters.
 const DESCRIPTION_LENGTH: usize = 256;
 
 /// The longest lifetime of a key that expires: 100 years.
 const LIFETIME_S: u64 = 100 * 365 * 24 * 3_600;
 
-/// A key pair that the handler generated.
+/// The id and secret that the handler generated for a new access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// The id that it gets.
     pub id: String,
-    /// Its secret, sealed.
+    /// The encrypted secret.
     pub sealed_secret: Vec<u8>,
 }
 
-/// Berth's CreateAccessKey. A key that is not an administrator's gets a user of its own. `region` is that of the request.
+/// Validates Berth's own `CreateAccessKey` request. Unless the key is an administrator of all clusters, an IAM user is
+/// created for it. `region` is the request's region.
 pub fn create(
     request: &admin::CreateAccessKeyRequest,
     wanted: &Wanted,
@@ -71,7 +71,7 @@ pub fn create(
     Ok((wanted.id.clone(), Command::Together(commands)))
 }
 
-/// IAM's CreateAccessKey.
+/// Validates IAM's `CreateAccessKey` request.
 pub fn create_for_user(
     request: &pb::CreateAccessKeyRequest,
     wanted: &Wanted,
@@ -84,7 +84,7 @@ pub fn create_for_user(
     Ok((key.clone(), Command::PutAccessKey(key)))
 }
 
-/// The key with this id, if it belongs to the named user or else to the caller.
+/// Returns the key with this id if it belongs to the user `name`, which defaults to the caller.
 pub fn of_user<'a>(
     id: &str,
     name: Option<&str>,
@@ -96,12 +96,12 @@ pub fn of_user<'a>(
     key.ok_or_else(|| not_found(id))
 }
 
-/// The key with this id, if it belongs to any user.
+/// Returns the key with this id if it belongs to any IAM user.
 pub fn of_any_user<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
     view.access_key(id).filter(|key| key.user.is_some()).ok_or_else(|| not_found(id))
 }
 
-/// IAM's UpdateAccessKey.
+/// Validates IAM's `UpdateAccessKey` request.
 pub fn update_of_user(
     request: &pb::UpdateAccessKeyRequest,
     view: &Installation,
@@ -116,7 +116,7 @@ pub fn update_of_user(
     Ok(((), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
 }
 
-/// IAM's DeleteAccessKey.
+/// Validates IAM's `DeleteAccessKey` request.
 pub fn delete_of_user(
     request: &pb::DeleteAccessKeyRequest,
     view: &Installation,
@@ -135,7 +135,7 @@ pub fn set_status(id: &str, status: KeyStatus, view: &Installation) -> Accepted<
     Ok((id.to_owned(), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
 }
 
-/// Deletes a key, and the user that was created with it unless that has another key.
+/// Deletes an access key. Also deletes the user that was created with the key, unless that user has another key.
 pub fn delete(id: &str, view: &Installation) -> Accepted<()> {
     let key = known(id, view)?;
     check_dispensable(key, view)?;
@@ -179,7 +179,8 @@ fn known<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
-/// Agents and controllers need their keys, and one administrator key must remain that no policy or expiry can take away.
+/// Checks that a key may be disabled or deleted. Agents and controllers need their keys, and one administrator key
+/// without a policy or an expiry time must remain.
 fn check_dispensable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
     if key.is_limited() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! IAM groups and their users.
+//! Validates requests for IAM groups and their membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::iam::limits::{GROUPS, GROUPS_PER_USER};
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
-/// CreateGroup.
+/// Validates a `CreateGroup` request.
 pub fn create(
     request: &pb::CreateGroupRequest,
     view: &Installation,
@@ -29,12 +29,12 @@ pub fn create(
     Ok((group.clone(), command(Command::PutGroup(group))))
 }
 
-/// The group of this name.
+/// Returns the group with this name, or a `NoSuchEntity` error.
 pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a Group, ApiError> {
     view.group(name).ok_or_else(|| missing(format!("The group with name {name} cannot be found.")))
 }
 
-/// UpdateGroup.
+/// Validates an `UpdateGroup` request.
 pub fn update(request: &pb::UpdateGroupRequest, view: &Installation) -> Accepted<()> {
     let old = request.group_name();
     let mut group = find(old, view)?.clone();
@@ -48,7 +48,7 @@ pub fn update(request: &pb::UpdateGroupRequest, view: &Installation) -> Accepted
     Ok(((), next(old, group)))
 }
 
-/// DeleteGroup.
+/// Validates a `DeleteGroup` request.
 pub fn delete(request: &pb::DeleteGroupRequest, view: &Installation) -> Accepted<()> {
     let group = find(request.group_name(), view)?;
     if view.users_in(&group.header.name).next().is_some() {
@@ -58,7 +58,7 @@ pub fn delete(request: &pb::DeleteGroupRequest, view: &Installation) -> Accepted
     Ok(((), command(Command::DeleteGroup(group.header.clone()))))
 }
 
-/// AddUserToGroup.
+/// Validates an `AddUserToGroup` request.
 pub fn add_user(request: &pb::AddUserToGroupRequest, view: &Installation) -> Accepted<()> {
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.insert(find(request.group_name(), view)?.header.name.clone());
@@ -66,14 +66,14 @@ pub fn add_user(request: &pb::AddUserToGroupRequest, view: &Installation) -> Acc
     Ok(((), user::next(request.user_name(), user)))
 }
 
-/// RemoveUserFromGroup.
+/// Validates a `RemoveUserFromGroup` request.
 pub fn remove_user(request: &pb::RemoveUserFromGroupRequest, view: &Installation) -> Accepted<()> {
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.remove(&find(request.group_name(), view)?.header.name);
     Ok(((), user::next(request.user_name(), user)))
 }
 
-/// The command that replaces the group that was called `old`.
+/// Returns the command that stores the group's next generation. `old` is the group's name before any rename.
 pub(super) fn next(old: &str, mut group: Group) -> crate::command::Command {
     group.header.generation += 1;
     let is_renamed = group.header.name != old;

@@ -1,4 +1,5 @@
-//! What roles, users and groups have in common: inline and managed policies, a permissions boundary and tags.
+//! Validates the requests that roles, users and groups share: inline and managed policies, permissions boundaries and
+//! tags.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,26 +21,22 @@ use crate::validate::Accepted;
 /// A role, user or group, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity<'a> {
-    /// A role.
     Role(&'a str),
-    /// A user.
     User(&'a str),
-    /// A group.
     Group(&'a str),
 }
 
 /// The policies and tags of an identity.
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
-    /// The ARNs of its managed policies.
+    /// The ARNs of the attached managed policies.
     pub attached: &'a BTreeSet<String>,
-    /// Its inline policies, by name.
+    /// The inline policies, by name.
     pub inline: &'a BTreeMap<String, Document>,
-    /// Its tags.
     pub tags: &'a BTreeMap<String, String>,
 }
 
-/// The same in a copy that is being changed.
+/// Mutable references to the policies, boundary and tags in a copy of an identity that is being changed.
 struct Draft<'a> {
     attached: &'a mut BTreeSet<String>,
     inline: &'a mut BTreeMap<String, Document>,
@@ -47,7 +44,8 @@ struct Draft<'a> {
     boundary: &'a mut Option<String>,
 }
 
-/// Checks the ARN of a permissions boundary. An unknown policy cannot be one, because it would deny everything.
+/// Checks that the policy for a permissions boundary exists. An unknown policy is rejected, because as a boundary it
+/// would deny everything.
 pub(super) fn boundary(arn: Option<&str>, view: &Installation) -> Result<Option<String>, ApiError> {
     arn.map(|arn| managed_policy::find(arn, view).map(|_| arn.to_owned())).transpose()
 }
@@ -55,7 +53,7 @@ pub(super) fn boundary(arn: Option<&str>, view: &Installation) -> Result<Option<
 // === impl Identity ===
 
 impl Identity<'_> {
-    /// Its policies and tags.
+    /// Returns the policies and tags of the role, user or group.
     pub fn find(self, view: &Installation) -> Result<Stored<'_>, ApiError> {
         match self {
             Self::Role(name) => super::role(Some(name), view).map(|it| Stored {
@@ -97,7 +95,7 @@ impl Identity<'_> {
         })
     }
 
-    /// The ARNs of its managed policies whose path starts with `prefix`.
+    /// Returns the ARNs of the attached managed policies whose path starts with `prefix`.
     pub fn attached<'a>(self, prefix: &str, view: &'a Installation) -> Result<Vec<&'a String>, ApiError> {
         let is_below =
             |arn: &&String| split_arn("policy", arn).map_or("/", |(_, path, _)| path).starts_with(prefix);
@@ -125,7 +123,7 @@ impl Identity<'_> {
         })
     }
 
-    /// An inline policy.
+    /// Returns the inline policy with this name.
     pub fn policy<'a>(self, name: &str, view: &'a Installation) -> Result<&'a Document, ApiError> {
         self.find(view)?.inline.get(name).ok_or_else(|| self.no_policy(name))
     }

@@ -1,4 +1,4 @@
-//! Instance profiles.
+//! Validates requests for IAM instance profiles.
 
 use berth_proto::iam::v1 as pb;
 
@@ -12,7 +12,7 @@ use crate::iam::limits::INSTANCE_PROFILES;
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
-/// CreateInstanceProfile.
+/// Validates a `CreateInstanceProfile` request.
 pub fn create(
     request: &pb::CreateInstanceProfileRequest,
     view: &Installation,
@@ -26,12 +26,12 @@ pub fn create(
     Ok((profile.clone(), command(Command::PutInstanceProfile(profile))))
 }
 
-/// The instance profile of this name.
+/// Returns the instance profile with this name, or a `NoSuchEntity` error.
 pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a InstanceProfile, ApiError> {
     view.instance_profile(name).ok_or_else(|| missing(format!("Instance Profile {name} cannot be found.")))
 }
 
-/// DeleteInstanceProfile.
+/// Validates a `DeleteInstanceProfile` request.
 pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let profile = find(request.instance_profile_name(), view)?;
     if profile.role.as_ref().is_some_and(|role| view.role(role).is_some()) {
@@ -40,7 +40,7 @@ pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &Installation) -
     Ok(((), command(Command::DeleteInstanceProfile(profile.header.clone()))))
 }
 
-/// AddRoleToInstanceProfile.
+/// Validates an `AddRoleToInstanceProfile` request.
 pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let mut profile = find(request.instance_profile_name(), view)?.clone();
     let role = super::role(request.role_name.as_deref(), view)?;
@@ -49,7 +49,7 @@ pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &Installati
     next(profile)
 }
 
-/// RemoveRoleFromInstanceProfile.
+/// Validates a `RemoveRoleFromInstanceProfile` request.
 pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let (name, role) = (request.instance_profile_name(), request.role_name());
     let mut profile = find(name, view)?.clone();

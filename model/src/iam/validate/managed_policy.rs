@@ -1,4 +1,4 @@
-//! Managed policies and their versions.
+//! Validates requests for managed policies and their versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::validate::{Accepted, Admission, Listed};
 const PERMISSIONS: &str = "PermissionsPolicy";
 const BOUNDARY: &str = "PermissionsBoundary";
 
-/// CreatePolicy.
+/// Validates a `CreatePolicy` request.
 pub fn create(
     request: &pb::CreatePolicyRequest,
     view: &Installation,
@@ -43,14 +43,14 @@ pub fn create(
     Ok((policy.clone(), command(Command::PutPolicy(policy))))
 }
 
-/// The customer managed or built-in policy with this ARN.
+/// Returns the customer managed or built-in policy with this ARN.
 pub fn find<'a>(arn: &str, view: &'a Installation) -> Result<&'a ManagedPolicy, ApiError> {
     account(arn)?;
     view.policy_by_arn(arn)
         .ok_or_else(|| missing(format!("Policy {arn} does not exist or is not attachable.")))
 }
 
-/// ListPolicies.
+/// Returns a page of policies for a `ListPolicies` request.
 pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> Listed<&'a ManagedPolicy> {
     let scope = one_of("scope", request.scope.as_deref(), &["All", "AWS", "Local"])?;
     let usage =
@@ -74,7 +74,7 @@ pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> Li
     })
 }
 
-/// ListEntitiesForPolicy: each identity with its id.
+/// Returns the identities for a `ListEntitiesForPolicy` request, each with its id.
 pub fn entities<'a>(
     request: &pb::ListEntitiesForPolicyRequest,
     view: &'a Installation,
@@ -106,7 +106,7 @@ pub fn entities<'a>(
     Ok(page(all, key, request.marker.as_deref(), request.max_items))
 }
 
-/// DeletePolicy.
+/// Validates a `DeletePolicy` request.
 pub fn delete(request: &pb::DeletePolicyRequest, view: &Installation) -> Accepted<()> {
     let policy = editable(request.policy_arn(), view)?;
     if view.is_policy_in_use(request.policy_arn()) {
@@ -121,7 +121,7 @@ pub fn delete(request: &pb::DeletePolicyRequest, view: &Installation) -> Accepte
     Ok(((), command(Command::DeletePolicy(policy.header))))
 }
 
-/// CreatePolicyVersion. The result is the changed policy, whose last version is the new one.
+/// Validates a `CreatePolicyVersion` request. Returns the changed policy, whose last version is the new one.
 pub fn create_version(
     request: &pb::CreatePolicyVersionRequest,
     view: &Installation,
@@ -143,14 +143,14 @@ pub fn create_version(
     Ok((policy.clone(), next(policy)))
 }
 
-/// The version with an id such as `v2`, and its number.
+/// Looks up a policy version by an id such as `v2`, and returns its number and the version.
 pub fn version<'a>(policy: &'a ManagedPolicy, id: &str) -> Result<(&'a u32, &'a Version), ApiError> {
     let number = id.strip_prefix('v').and_then(|number| number.parse::<u32>().ok());
     let found = number.and_then(|number| policy.versions.get_key_value(&number));
     found.ok_or_else(|| missing(format!("Policy {} version {id} does not exist.", policy.header.name)))
 }
 
-/// SetDefaultPolicyVersion.
+/// Validates a `SetDefaultPolicyVersion` request.
 pub fn set_default_version(
     request: &pb::SetDefaultPolicyVersionRequest,
     view: &Installation,
@@ -160,7 +160,7 @@ pub fn set_default_version(
     Ok(((), next(policy)))
 }
 
-/// DeletePolicyVersion.
+/// Validates a `DeletePolicyVersion` request.
 pub fn delete_version(request: &pb::DeletePolicyVersionRequest, view: &Installation) -> Accepted<()> {
     let mut policy = editable(request.policy_arn(), view)?;
     let number = *version(&policy, request.version_id())?.0;
@@ -178,7 +178,8 @@ pub fn retag(arn: &str, put: &[pb::Tag], remove: &[String], view: &Installation)
     Ok(((), next(policy)))
 }
 
-/// A policy of this account must exist. Any other can be attached, because AWS has many more than are built in.
+/// Checks that a policy can be attached. A policy of this account must exist. Any other policy ARN is accepted, because
+/// AWS has many more managed policies than Berth has built in.
 pub(super) fn check_attachable(arn: &str, view: &Installation) -> Result<(), ApiError> {
     if account(arn)? == view.scope().account { find(arn, view).map(drop) } else { Ok(()) }
 }

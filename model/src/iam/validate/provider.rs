@@ -1,4 +1,4 @@
-//! OpenID Connect identity providers.
+//! Validates requests for OpenID Connect identity providers.
 
 use berth_proto::iam::v1 as pb;
 
@@ -10,12 +10,12 @@ use crate::iam::limits::IDENTITY_PROVIDERS;
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
-/// Source: IAM API, `CreateOpenIDConnectProvider`.
+/// Limits of an identity provider. Source: IAM API, `CreateOpenIDConnectProvider`.
 const AUDIENCES: usize = 100;
 const URL_LENGTH: usize = 255;
 const THUMBPRINTS: usize = 5;
 
-/// CreateOpenIDConnectProvider.
+/// Validates a `CreateOpenIDConnectProvider` request.
 pub fn create(
     request: &pb::CreateOpenIdConnectProviderRequest,
     view: &Installation,
@@ -53,14 +53,15 @@ pub fn create(
     Ok((place.to_owned(), put(provider)?))
 }
 
-/// The identity provider of an ARN.
+/// Returns the identity provider with this ARN, or a `NoSuchEntity` error.
 pub fn find<'a>(arn: &str, view: &'a Installation) -> Result<&'a IdentityProvider, ApiError> {
     let mut all = view.identity_providers();
     let found = all.find(|provider| view.scope().identity_provider(&provider.place) == arn);
     found.ok_or_else(|| missing(format!("OpenIDConnect Provider not found for arn {arn}")))
 }
 
-/// AddClientIDToOpenIDConnectProvider, RemoveClientIDFromOpenIDConnectProvider and UpdateOpenIDConnectProviderThumbprint.
+/// Validates an update of a provider, for `AddClientIDToOpenIDConnectProvider`,
+/// `RemoveClientIDFromOpenIDConnectProvider` and `UpdateOpenIDConnectProviderThumbprint`.
 pub fn update(arn: &str, view: &Installation, change: impl FnOnce(&mut IdentityProvider)) -> Accepted<()> {
     let mut provider = find(arn, view)?.clone();
     change(&mut provider);
@@ -68,14 +69,14 @@ pub fn update(arn: &str, view: &Installation, change: impl FnOnce(&mut IdentityP
     Ok(((), put(provider)?))
 }
 
-/// TagOpenIDConnectProvider and UntagOpenIDConnectProvider.
+/// Validates a `TagOpenIDConnectProvider` or `UntagOpenIDConnectProvider` request.
 pub fn tag(arn: &str, add: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut tags = find(arn, view)?.tags.clone();
     retag(&mut tags, add, remove)?;
     update(arn, view, |provider| provider.tags = tags)
 }
 
-/// DeleteOpenIDConnectProvider.
+/// Validates a `DeleteOpenIDConnectProvider` request.
 pub fn delete(request: &pb::DeleteOpenIdConnectProviderRequest, view: &Installation) -> Accepted<()> {
     Ok(((), Command::DeleteIdentityProvider(find(request.arn(), view)?.place.clone())))
 }

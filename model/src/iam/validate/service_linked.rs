@@ -22,7 +22,7 @@ const NAMES: [(&str, &str); 5] = [
     ("spot.amazonaws.com", "AWSServiceRoleForEC2Spot"),
 ];
 
-/// CreateServiceLinkedRole.
+/// Validates a `CreateServiceLinkedRole` request.
 pub fn create(
     request: &pb::CreateServiceLinkedRoleRequest,
     view: &Installation,
@@ -50,14 +50,15 @@ pub fn create(
         ..Default::default()
     };
     let (name, mut command) = create_role(&request, view, admission)?;
-    // A role without a policy would have the rights of an unmanaged role.
+    // Attach `AWSDenyAll`, because a role without any policy would get default permissions.
     if let Command::PutRole(role) = &mut command {
         role.attached.extend(built_in::get("AWSDenyAll").map(|policy| policy.arn(view.scope())));
     }
     Ok((name, command))
 }
 
-/// The role that a request would create, if its service has one.
+/// Returns the path and name of the role that the request would create, or `None` if the service has no service-linked
+/// role.
 pub fn path_and_name(request: &pb::CreateServiceLinkedRoleRequest) -> Option<(String, String)> {
     let (service, name) = NAMES.into_iter().find(|(service, _)| *service == request.aws_service_name())?;
     let name = match request.custom_suffix() {
@@ -67,7 +68,7 @@ pub fn path_and_name(request: &pb::CreateServiceLinkedRoleRequest) -> Option<(St
     Some((format!("{PATH}{service}/"), name))
 }
 
-/// DeleteServiceLinkedRole. The result is the id of the deletion task.
+/// Validates a `DeleteServiceLinkedRole` request. Returns the id of the deletion task.
 pub fn delete(request: &pb::DeleteServiceLinkedRoleRequest, view: &Installation) -> Accepted<String> {
     let role = role(request.role_name.as_deref(), view)?;
     if !role.path.starts_with(PATH) {
@@ -79,7 +80,8 @@ pub fn delete(request: &pb::DeleteServiceLinkedRoleRequest, view: &Installation)
     Ok((format!("{TASK}{}{}/{}", role.path, role.name, role.id), Command::DeleteRole(role.name.clone())))
 }
 
-/// GetServiceLinkedRoleDeletionStatus. A deletion is complete when its request returns.
+/// Returns the status for `GetServiceLinkedRoleDeletionStatus`. A deletion is already complete when the delete request
+/// returns.
 pub fn deletion_status(task: &str) -> Result<&'static str, ApiError> {
     let is_task = task.strip_prefix(TASK).is_some_and(|rest| rest.starts_with(PATH));
     is_task.then_some("SUCCEEDED").ok_or_else(|| missing("The deletion task cannot be found.".to_owned()))

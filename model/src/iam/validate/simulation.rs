@@ -19,17 +19,17 @@ use crate::validate::{Admission, unsupported};
 /// The name of the simulated session of a role, and of the simulated user of a group or of custom policies.
 const SIMULATED: &str = "simulation";
 
-/// A user, group or role, as the evaluator sees it.
+/// The user, group or role whose policies are simulated.
 struct Source<'a> {
     arn: String,
     role_arn: Option<String>,
     policies: Policies<'a>,
-    /// How many of the first identity-based policies are its own inline policies.
+    /// The number of entries at the start of the identity-based policies that are the source's own inline policies.
     own_inline: usize,
     context: Context,
 }
 
-/// SimulatePrincipalPolicy.
+/// Runs a `SimulatePrincipalPolicy` request.
 pub fn principal(
     request: &pb::SimulatePrincipalPolicyRequest,
     view: &Installation,
@@ -57,7 +57,7 @@ pub fn principal(
     simulate(source, &common, view, admission)
 }
 
-/// SimulateCustomPolicy.
+/// Runs a `SimulateCustomPolicy` request.
 pub fn custom(
     request: &pb::SimulateCustomPolicyRequest,
     view: &Installation,
@@ -66,7 +66,8 @@ pub fn custom(
     simulate(Source::anonymous(Vec::new(), view), request, view, admission)
 }
 
-/// GetContextKeysForPrincipalPolicy, or GetContextKeysForCustomPolicy if there is no source.
+/// Returns the condition keys for `GetContextKeysForPrincipalPolicy`, or for `GetContextKeysForCustomPolicy` if
+/// `source` is `None`.
 pub fn context_keys(
     source: Option<&str>,
     texts: &[String],
@@ -168,7 +169,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 // === impl Source ===
 
 impl<'a> Source<'a> {
-    /// The path in the ARN is optional, and an access key's id stands for its owner.
+    /// Looks up a user, group or role by ARN, whose path is optional. An access key id refers to the key's owner.
     fn find(reference: &str, view: &'a Installation) -> Result<Self, ApiError> {
         let name = |kind| split_arn(kind, reference).filter(|it| it.0 == view.scope().account).map(|it| it.2);
         if let Some(name) = name("role") {

@@ -1,4 +1,5 @@
-//! What the API tests cannot arrange: races between requests, and what older controllers read.
+//! Tests of cases that the API tests cannot set up: races between requests, and how older controllers decode stored
+//! data.
 
 use berth_proto::admin::v1::CreateAccessKeyRequest;
 use berth_proto::iam::v1 as pb;
@@ -26,7 +27,7 @@ fn create_key(world: &mut World, id: &str, role: &str, lifetime_s: Option<u64>) 
     command
 }
 
-/// The user `ana`, the group `team`, and a policy, whose ARN is returned.
+/// Creates a world with the user `ana`, the group `team` and a managed policy. Returns the world and the policy's ARN.
 fn entities() -> (World, String) {
     let mut world = World::new();
     let mut admission = world.admission();

@@ -1,4 +1,4 @@
-//! IAM users.
+//! Validates requests for IAM users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::iam::limits::USERS;
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
-/// CreateUser.
+/// Validates a `CreateUser` request.
 pub fn create(
     request: &pb::CreateUserRequest,
     view: &Installation,
@@ -25,12 +25,12 @@ pub fn create(
     Ok((user.clone(), command(Command::PutUser(user))))
 }
 
-/// The user of this name.
+/// Returns the user with this name, or a `NoSuchEntity` error.
 pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a User, ApiError> {
     view.user(name).ok_or_else(|| missing(format!("The user with name {name} cannot be found.")))
 }
 
-/// The user of this name, or else the caller, given as its ARN.
+/// Returns the user `name`. If `name` is `None`, returns the calling user, which is identified by its ARN.
 pub fn named_or_caller<'a>(
     name: Option<&str>,
     caller: &str,
@@ -46,7 +46,7 @@ pub fn named_or_caller<'a>(
     find(name, view)
 }
 
-/// UpdateUser.
+/// Validates an `UpdateUser` request.
 pub fn update(request: &pb::UpdateUserRequest, view: &Installation) -> Accepted<()> {
     let old = request.user_name();
     let mut user = find(old, view)?.clone();
@@ -60,7 +60,7 @@ pub fn update(request: &pb::UpdateUserRequest, view: &Installation) -> Accepted<
     Ok(((), next(old, user)))
 }
 
-/// DeleteUser.
+/// Validates a `DeleteUser` request.
 pub fn delete(request: &pb::DeleteUserRequest, view: &Installation) -> Accepted<()> {
     let user = find(request.user_name(), view)?;
     if view.keys_of(&user.header.name).next().is_some() {
@@ -90,7 +90,7 @@ pub(super) fn new(
     })
 }
 
-/// The command that replaces the user who was called `old`.
+/// Returns the command that stores the user's next generation. `old` is the user's name before any rename.
 pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
     user.header.generation += 1;
     command(if user.header.name == old {
@@ -100,7 +100,8 @@ pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
     })
 }
 
-/// A key without a user has the ARN of a user named after it, so no user may take that name.
+/// Checks that a user name is valid and free. An access key without a user gets a user ARN with the key's id as the
+/// name, so no user may take that name.
 fn check_name(name: &str, old: &str, view: &Installation) -> Result<(), ApiError> {
     checked_name("userName", name, NAME_LENGTH)?;
     let users = view.users().map(|user| &user.header.name).filter(|other| *other != old);

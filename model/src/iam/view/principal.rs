@@ -1,4 +1,4 @@
-//! What the policy evaluator needs to know about a user or a role: its policies and its condition keys.
+//! Collects the policies and condition keys of a user or a role for the policy evaluator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -8,7 +8,8 @@ use crate::iam::entity::User;
 use crate::iam::policy::{Attached, Context, Document, Policies};
 use crate::state::Installation;
 
-/// Replaces a permissions boundary that was deleted while it was being set.
+/// A policy that denies everything. It is used in place of a permissions boundary that was deleted concurrently with
+/// being set.
 static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
     Document::stored(
         r#"{"Statement":{"Sid":"BoundaryIsMissing","Effect":"Deny","Action":"*","Resource":"*"}}"#,
@@ -18,12 +19,12 @@ static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
 // === impl Installation ===
 
 impl Installation {
-    /// The version in effect of a customer managed or built-in policy.
+    /// Returns the default version of a customer managed or built-in policy.
     pub fn managed_policy<'a>(&'a self, arn: &'a str) -> Option<Attached<'a>> {
         Some(Attached { name: arn, document: self.policy_by_arn(arn)?.document()? })
     }
 
-    /// Inline and managed policies. An ARN that names no known policy grants nothing.
+    /// Returns an identity's inline and managed policies. The ARN of an unknown policy grants nothing.
     pub fn identity_policies<'a>(
         &'a self,
         inline: &'a BTreeMap<String, Document>,
@@ -33,7 +34,7 @@ impl Installation {
         inline.chain(attached.iter().filter_map(|arn| self.managed_policy(arn)))
     }
 
-    /// The policies of a user and its groups, and its permissions boundary.
+    /// Returns the policies of a user and its groups, and the user's permissions boundary.
     pub fn user_policies<'a>(&'a self, user: &'a User) -> Policies<'a> {
         let groups = user.groups.iter().filter_map(|name| self.group(name));
         let shared = groups.flat_map(|group| self.identity_policies(&group.inline, &group.attached));
@@ -41,13 +42,13 @@ impl Installation {
         Policies { identity, boundary: self.boundary(user.boundary.as_deref()), ..Policies::default() }
     }
 
-    /// The policies of a role, and its permissions boundary.
+    /// Returns a role's policies and permissions boundary.
     pub fn role_policies<'a>(&'a self, role: &'a Role) -> Policies<'a> {
         let identity = self.identity_policies(&role.inline, &role.attached).collect();
         Policies { identity, boundary: self.boundary(role.boundary.as_deref()), ..Policies::default() }
     }
 
-    /// The condition keys that describe a user.
+    /// Returns the condition keys that describe a user.
     pub fn user_context(&self, user: &User) -> Context {
         let mut context = self.principal_context("User", self.user_arn(user), &user.header.tags);
         context.set("aws:username", &user.header.name);
@@ -55,7 +56,7 @@ impl Installation {
         context
     }
 
-    /// The condition keys that describe a session of a role.
+    /// Returns the condition keys that describe a session of a role.
     pub fn role_context(&self, role: &Role, session_name: &str) -> Context {
         let mut context = self.principal_context("AssumedRole", self.role_arn(role), &role.tags);
         context.set("aws:userid", format!("{}:{session_name}", role.id));

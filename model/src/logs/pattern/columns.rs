@@ -1,4 +1,4 @@
-//! Conditions on the columns of a message, which blanks separate. What stands in quotes or brackets is one column.
+//! Filter patterns for space-delimited log messages. Text in quotes or square brackets counts as one column.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,21 @@ use super::Invalid;
 use super::compare::{self, Comparison};
 use super::scan::Scanner;
 
-/// What has to hold of the columns.
+/// The conditions on the columns of a space-delimited message.
 #[derive(Clone, Debug)]
 pub(super) struct Columns {
     before: Vec<Column>,
-    /// After an ellipsis, which stands for any number of columns; none when there is no ellipsis.
+    /// The columns after the ellipsis, which matches any number of columns. `None` if the pattern has no ellipsis.
     after: Option<Vec<Column>>,
-    /// Those of `before`, then those of `after`.
+    /// The names of the columns in `before`, followed by those in `after`.
     names: Vec<String>,
 }
 
-/// What has to hold of one column: one of these, and of it all.
+/// The condition on one column, as an OR of ANDs: all comparisons in at least one inner list must hold. Empty matches
+/// any value.
 type Column = Vec<Vec<Comparison>>;
 
-/// The columns up to the closing bracket.
+/// Parses the column list, up to the closing bracket.
 pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
     let mut columns = Columns { before: Vec::new(), after: None, names: Vec::new() };
     loop {
@@ -72,12 +73,13 @@ fn name<'a>(scanner: &mut Scanner<'a>) -> Result<&'a str, Invalid> {
 // === impl Columns ===
 
 impl Columns {
-    /// Whether a column has this name, or may have this position.
+    /// Whether `name` is a column's name or, in a pattern with an ellipsis, a column position.
     pub(super) fn has(&self, name: &str) -> bool {
         self.names.iter().any(|known| known == name) || (self.after.is_some() && name.parse::<u16>().is_ok())
     }
 
-    /// The columns of a message that matches, by `$name`. Those within the ellipsis have their position as their name.
+    /// Returns the columns of a matching message, by `$name`. Columns that the ellipsis covers are named by their
+    /// position.
     pub(super) fn values(&self, message: &str) -> BTreeMap<String, String> {
         let words = split(message);
         let unnamed = self.before.len()..self.before.len() + words.len().saturating_sub(self.names.len());

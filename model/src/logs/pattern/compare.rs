@@ -1,11 +1,11 @@
-//! Comparing one value with what a condition says of it.
+//! Comparisons in filter patterns, such as `>= 400` or `= "error"`.
 
 use regex::Regex;
 
 use super::Invalid;
 use super::scan::Scanner;
 
-/// What a condition says of a value.
+/// An operator and the operand that a value is compared with.
 #[derive(Clone, Debug)]
 pub(super) struct Comparison {
     operator: Operator,
@@ -25,12 +25,12 @@ enum Operator {
 #[derive(Clone, Debug)]
 enum Operand {
     Number(f64),
-    /// Its parts between asterisks, which stand for any text.
+    /// A wildcard pattern, split at its asterisks. Each asterisk matches any text.
     Text(Vec<String>),
     Regex(Regex),
 }
 
-/// Those that begin with another come after it, so that the longer is found first.
+/// The comparison operators. Longer ones come first, so that `<=` is not parsed as `<`.
 const OPERATORS: [(&str, Operator); 6] = [
     ("!=", Operator::Unequal),
     ("<=", Operator::LessOrEqual),
@@ -40,7 +40,7 @@ const OPERATORS: [(&str, Operator); 6] = [
     (">", Operator::Greater),
 ];
 
-/// The operator and the value that come next; none when no operator does.
+/// Parses an operator and its operand. Returns `None` if the next token is not an operator.
 pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Option<Comparison>, Invalid> {
     let Some((_, operator)) = OPERATORS.into_iter().find(|(token, _)| scanner.eat(token)) else {
         return Ok(None);
@@ -93,7 +93,7 @@ impl Comparison {
         is_like == (self.operator == Operator::Equal)
     }
 
-    /// A text that is a number if it is compared with one.
+    /// Compares a column's text, which is treated as a number if the operand is a number.
     pub(super) fn holds_for_word(&self, word: &str) -> bool {
         match (&self.operand, word.parse::<f64>()) {
             (Operand::Number(_), Ok(number)) => self.holds_for_number(number),
@@ -110,7 +110,7 @@ impl Operand {
     }
 }
 
-/// Whether the text is these parts, with anything between them.
+/// Whether `text` matches a wildcard pattern, given as the literal `parts` between its asterisks.
 fn is_like(parts: &[String], text: &str) -> bool {
     let [first, middle @ .., last] = parts else {
         return parts.first().is_some_and(|only| only == text);

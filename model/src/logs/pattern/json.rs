@@ -7,7 +7,7 @@ use super::compare::{self, Comparison};
 use super::scan::Scanner;
 use crate::logs::limits::FILTER_PATTERN_DEPTH;
 
-/// What has to hold of a document.
+/// A condition on a JSON log message.
 #[derive(Clone, Debug)]
 pub(super) enum Condition {
     All(Vec<Condition>),
@@ -15,7 +15,7 @@ pub(super) enum Condition {
     Test(Vec<Step>, Test),
 }
 
-/// One step from a value to one within it.
+/// One segment of a JSON path: a field name, an array index or `[*]`.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Member(String),
@@ -23,7 +23,7 @@ pub(super) enum Step {
     AnyElement,
 }
 
-/// What has to hold of a value.
+/// The test that is applied to the value at a JSON path.
 #[derive(Clone, Debug)]
 pub(super) enum Test {
     Compares(Comparison),
@@ -32,7 +32,7 @@ pub(super) enum Test {
     NotExists,
 }
 
-/// The condition that comes next.
+/// Parses a JSON condition at the scanner's position.
 pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Condition, Invalid> {
     any(scanner, 0)
 }

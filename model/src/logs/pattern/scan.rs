@@ -1,14 +1,14 @@
-//! Reading a pattern from left to right.
+//! The scanner that reads a filter pattern from left to right.
 
 use regex::{Regex, RegexBuilder};
 
 use super::Invalid;
 use crate::core::limits::REGEX_DEPTH;
 
-/// What a regular expression may take, compiled; a larger one is refused.
+/// The maximum compiled size of a regular expression; a larger one is rejected.
 const REGEX_BYTES: usize = 1 << 18;
 
-/// A place in a pattern.
+/// A cursor over the text of a filter pattern.
 pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
@@ -21,7 +21,7 @@ impl<'a> Scanner<'a> {
         Self { text, at: 0 }
     }
 
-    /// What is left, blanks before it skipped.
+    /// Skips white space and returns the remaining text.
     pub(super) fn rest(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
         let rest = rest.trim_start();
@@ -29,7 +29,7 @@ impl<'a> Scanner<'a> {
         rest
     }
 
-    /// Takes this away, if it comes next.
+    /// Consumes `token` if it comes next, and returns whether it did.
     pub(super) fn eat(&mut self, token: &str) -> bool {
         let is_next = self.rest().starts_with(token);
         if is_next {
@@ -38,7 +38,7 @@ impl<'a> Scanner<'a> {
         is_next
     }
 
-    /// Takes this word away in any case, if it comes next.
+    /// Consumes `word` if it is the next whole word, ignoring case, and returns whether it did.
     pub(super) fn eat_word(&mut self, word: &str) -> bool {
         let rest = self.rest();
         let is_next = rest.get(..word.len()).is_some_and(|found| found.eq_ignore_ascii_case(word))
@@ -53,12 +53,12 @@ impl<'a> Scanner<'a> {
         if self.eat(token) { Ok(()) } else { Err(self.invalid(format!("expected {token}"))) }
     }
 
-    /// Nothing may be left.
+    /// Returns an error if any text other than white space remains.
     pub(super) fn finish(&mut self) -> Result<(), Invalid> {
         if self.rest().is_empty() { Ok(()) } else { Err(self.invalid("unexpected text".to_owned())) }
     }
 
-    /// As many characters as satisfy this, not even one perhaps, without skipping blanks.
+    /// Consumes and returns the characters that satisfy `wanted`, which may be none. Does not skip white space first.
     pub(super) fn take_while(&mut self, wanted: impl Fn(char) -> bool) -> &'a str {
         let rest = &self.text[self.at..];
         let end = rest.find(|char: char| !wanted(char)).unwrap_or(rest.len());
@@ -66,7 +66,7 @@ impl<'a> Scanner<'a> {
         &rest[..end]
     }
 
-    /// What stands between this mark and the next; a backslash before either stands for itself.
+    /// Consumes a string quoted with `mark` and returns its contents. A backslash escapes `mark` or another backslash.
     pub(super) fn quoted(&mut self, mark: char) -> Result<String, Invalid> {
         let begin = self.at;
         let rest = &self.text[self.at..];
@@ -90,7 +90,7 @@ impl<'a> Scanner<'a> {
         Err(self.invalid(format!("unclosed {mark}")))
     }
 
-    /// A regular expression between percent signs.
+    /// Consumes and compiles a regular expression between percent signs.
     pub(super) fn regex(&mut self) -> Result<Regex, Invalid> {
         let begin = self.at;
         let rest = &self.text[self.at + 1..];

@@ -1,15 +1,15 @@
-//! Terms: texts that have to be in a message, or must not.
+//! Term patterns: strings that a log message must or must not contain.
 
 use regex::Regex;
 
 use super::Invalid;
 use super::scan::Scanner;
 
-/// What has to be in a message.
+/// The required, optional and excluded terms of a filter pattern.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
     required: Vec<Needle>,
-    /// One of them has to be there, unless others are required.
+    /// The `?` terms. A message must contain at least one of them, but they are ignored if `required` is not empty.
     optional: Vec<Needle>,
     excluded: Vec<Needle>,
 }
@@ -20,7 +20,7 @@ enum Needle {
     Regex(Regex),
 }
 
-/// The terms up to the end of the pattern.
+/// Parses terms up to the end of the pattern.
 pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Terms, Invalid> {
     let mut terms = Terms::default();
     while !scanner.rest().is_empty() {

@@ -1,8 +1,8 @@
-//! Patterns on messages, and what is no pattern.
+//! Tests of filter pattern matching and syntax errors.
 
 use super::*;
 
-/// Whether each message is wanted by the pattern before it.
+/// Checks rows of (pattern, message, whether the pattern should match).
 fn check(rows: &[(&str, &str, bool)]) {
     for (pattern, message, expected) in rows {
         let parsed = Pattern::parse(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));

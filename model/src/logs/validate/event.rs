@@ -1,4 +1,4 @@
-//! Log streams and events: what may be written and read, and which part of a log an answer is.
+//! Validates requests that write and read log streams and events, and computes their page bounds and tokens.
 
 use std::sync::Arc;
 
@@ -14,67 +14,64 @@ use crate::logs::pattern::Pattern;
 use crate::logs::{LogGroup, Position};
 use crate::state::State;
 
-/// Source: CloudWatch Logs API, `PutLogEvents`: two hours, fourteen days, and a day between first and last.
+/// Events may be at most 2 hours in the future and 14 days in the past, and a batch may span at most one day. Source:
+/// CloudWatch Logs API, `PutLogEvents`.
 const FUTURE_MS: i64 = 2 * 60 * 60 * 1_000;
 const PAST_MS: i64 = 14 * DAY_MS;
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
-/// Source: CloudWatch Logs API, `logStreamName`.
+/// The maximum length of a stream name. Source: CloudWatch Logs API, `logStreamName`.
 const STREAM_NAME_LENGTH: usize = 512;
-/// Source: CloudWatch Logs API, `FilterLogEvents.logStreamNames`.
+/// The maximum number of stream names in a request. Source: CloudWatch Logs API, `FilterLogEvents.logStreamNames`.
 const STREAMS_PER_FILTER: usize = 100;
 
-/// What PutLogEvents comes to.
+/// A validated `PutLogEvents` request.
 #[derive(Clone, Debug)]
 pub struct Put {
-    /// Where to.
     pub group: Arc<LogGroup>,
-    /// Where to in it.
+    /// The name of the log stream to write to.
     pub stream: String,
-    /// The part of the events that is taken.
+    /// The index range of the accepted events in the request.
     pub taken: std::ops::Range<usize>,
-    /// Which are not, and why.
+    /// The events that were rejected as too old, too new or expired, if any.
     pub rejected: Option<pb::RejectedLogEventsInfo>,
 }
 
-/// What DescribeLogStreams asks for.
+/// A validated `DescribeLogStreams` request.
 #[derive(Clone, Debug)]
 pub struct Streams {
-    /// Of which group.
     pub group: Arc<LogGroup>,
-    /// How their names begin.
+    /// The prefix of the stream names to list.
     pub prefix: String,
-    /// Ordered by their last events rather than by name.
+    /// Whether streams are sorted by the time of their last event instead of by name.
     pub by_time: bool,
-    /// The last first.
     pub descending: bool,
-    /// Which page.
+    /// The requested page.
     pub bounds: Bounds,
 }
 
-/// What GetLogEvents or FilterLogEvents asks for.
+/// A validated `GetLogEvents` or `FilterLogEvents` request.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// Of which group.
     pub group: Arc<LogGroup>,
-    /// Which events.
+    /// The query to send to the log store.
     pub events: peer::ReadLogEventsRequest,
-    /// Where the reader had come to on its way forward.
+    /// The position in the request's forward token, if it had one.
     pub reached: Option<Position>,
 }
 
-/// The stream is not there.
+/// Returns the error for a log stream that does not exist.
 pub fn no_stream() -> ApiError {
     ApiError::new(Exception::ResourceNotFound, "The specified log stream does not exist.")
 }
 
-/// A stream that is to be made or deleted.
+/// Validates the group and name of a log stream that is to be created, deleted or written to.
 pub fn stream(group: &str, stream: &str, view: &State) -> Result<(Arc<LogGroup>, String), ApiError> {
     let group = find(Some(group), None, view)?;
     check_stream(stream)?;
     Ok((Arc::clone(group), stream.to_owned()))
 }
 
-/// Refuses what no stream can be called.
+/// Checks that `name` is a valid log stream name.
 pub fn check_stream(name: &str) -> Result<(), ApiError> {
     let is_long = name.chars().count() > STREAM_NAME_LENGTH;
     if !name.is_empty() && !is_long && !name.contains([':', '*']) {
@@ -87,7 +84,7 @@ pub fn check_stream(name: &str) -> Result<(), ApiError> {
     Err(ApiError::invalid(text))
 }
 
-/// PutLogEvents.
+/// Validates a `PutLogEvents` request.
 pub fn put(request: &pb::PutLogEventsRequest, view: &State, now: Timestamp) -> Result<Put, ApiError> {
     let (group, stream) = stream(request.log_group_name(), request.log_stream_name(), view)?;
     let events = &request.log_events;
@@ -131,7 +128,7 @@ pub fn put(request: &pb::PutLogEventsRequest, view: &State, now: Timestamp) -> R
     })
 }
 
-/// DescribeLogStreams.
+/// Validates a `DescribeLogStreams` request.
 pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result<Streams, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
@@ -155,7 +152,7 @@ pub fn describe(request: &pb::DescribeLogStreamsRequest, view: &State) -> Result
     })
 }
 
-/// GetLogEvents.
+/// Validates a `GetLogEvents` request.
 pub fn get(request: &pb::GetLogEventsRequest, view: &State, now: Timestamp) -> Result<Read, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
@@ -175,7 +172,7 @@ pub fn get(request: &pb::GetLogEventsRequest, view: &State, now: Timestamp) -> R
     Ok(Read { group, events, reached: way.reached })
 }
 
-/// FilterLogEvents.
+/// Validates a `FilterLogEvents` request.
 pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp) -> Result<Read, ApiError> {
     let (name, identifier) = (request.log_group_name.as_deref(), request.log_group_identifier.as_deref());
     let group = Arc::clone(find(name, identifier, view)?);
@@ -188,7 +185,7 @@ pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp
     }
     request.log_stream_names.iter().try_for_each(|name| check_stream(name))?;
     Pattern::parse(request.filter_pattern()).map_err(|invalid| ApiError::invalid(invalid.to_string()))?;
-    // The end is in it, other than in GetLogEvents.
+    // `endTime` is inclusive here, unlike in `GetLogEvents`.
     let until = request.end_time.map(|end| Position::at(end.saturating_add(1)));
     let range = (from(request.start_time, &group, now), until);
     let way = Way::of(request.next_token.as_deref(), request.start_from_head == Some(false), range)?;
@@ -205,12 +202,12 @@ pub fn filter(request: &pb::FilterLogEventsRequest, view: &State, now: Timestamp
     Ok(Read { group, events, reached: way.reached })
 }
 
-/// Which way a reader goes, and within which bounds.
+/// The direction and bounds of a log read.
 struct Way {
     from: Position,
     until: Option<Position>,
     descending: bool,
-    /// Where it had come to on its way forward.
+    /// The position in the request's forward token, if it had one.
     reached: Option<Position>,
 }
 
@@ -230,7 +227,8 @@ fn limit(asked: Option<i32>) -> Result<u32, ApiError> {
     }
 }
 
-/// `f/` for the events from this position on, `b/` for those before it.
+/// Parses a page token into (descending, position). `f/` selects the events from the position on, and `b/` the events
+/// before it.
 fn parse_token(token: &str) -> Result<(bool, Position), ApiError> {
     let (descending, rest) = match token.split_at_checked(2) {
         Some(("f/", rest)) => (false, rest),
@@ -247,7 +245,8 @@ fn invalid_token() -> ApiError {
 // === impl Way ===
 
 impl Way {
-    /// The first time as the request says; after that its token says it.
+    /// Returns the direction and bounds of a read. The first page uses the request's values; on later pages the token
+    /// sets the direction and narrows the range.
     fn of(
         token: Option<&str>,
         descending: bool,
@@ -269,7 +268,7 @@ impl Way {
 // === impl Read ===
 
 impl Read {
-    /// The token with which a filter goes on after an answer that ended at this position.
+    /// Returns the `FilterLogEvents` token for the page after the one that ended at `reached`.
     pub fn next(&self, reached: Position) -> String {
         if self.events.descending {
             format!("b/{}", reached.to_text())
@@ -278,8 +277,8 @@ impl Read {
         }
     }
 
-    /// The tokens with which a reader of a stream goes on, forward and backward, after an answer with events between
-    /// these positions. At the end of the stream it is the token that the reader came with.
+    /// Returns the forward and backward tokens for a `GetLogEvents` response. `seen` has the positions of its first and
+    /// last events. At the end of the stream, the token is the same as the request's.
     pub fn tokens(&self, seen: Option<(Position, Position)>) -> (String, String) {
         let position = |key: &Option<peer::LogEventKey>| key.as_ref().map(Position::from_message);
         let (from, until) = (position(&self.events.from).unwrap_or_default(), position(&self.events.until));
@@ -290,7 +289,8 @@ impl Read {
                 (edge, edge)
             }
             None => {
-                // What a group no longer keeps moves on with the clock; a reader at the end must not.
+                // `from` advances with the retention cutoff, but the token of a reader at the end of the stream must
+                // not change.
                 let edge = self.reached.unwrap_or(from);
                 (edge, edge)
             }

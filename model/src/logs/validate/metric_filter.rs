@@ -1,4 +1,4 @@
-//! Requests about metric filters.
+//! Validates requests for metric filters.
 
 use berth_proto::cloudwatch::v1::Dimension;
 use berth_proto::logs::v1 as pb;
@@ -15,10 +15,10 @@ use crate::logs::pattern::Pattern;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Source: CloudWatch Logs API, `TestMetricFilter.logEventMessages`.
+/// The maximum number of messages to test. Source: CloudWatch Logs API, `TestMetricFilter.logEventMessages`.
 const TESTED: usize = 50;
 
-/// PutMetricFilter. It applies to events that arrive from now on.
+/// Validates a `PutMetricFilter` request. The filter applies only to events that arrive later.
 pub fn put(request: &pb::PutMetricFilterRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     let (group, name) = (find(Some(request.log_group_name()), None, view)?, request.filter_name());
     if !(1..=NAME_LENGTH).contains(&name.chars().count()) || name.contains([':', '*']) {
@@ -44,7 +44,7 @@ pub fn put(request: &pb::PutMetricFilterRequest, view: &State, admission: &mut A
     Ok(((), changed(group, |group| drop(group.metric_filters.insert(name.to_owned(), Wire::new(filter))))))
 }
 
-/// DescribeMetricFilters.
+/// Returns a page of filters for a `DescribeMetricFilters` request.
 pub fn describe(request: &pb::DescribeMetricFiltersRequest, view: &State) -> Listed<pb::MetricFilter> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     if request.metric_name.is_some() != request.metric_namespace.is_some() {
@@ -71,7 +71,7 @@ pub fn describe(request: &pb::DescribeMetricFiltersRequest, view: &State) -> Lis
     })
 }
 
-/// DeleteMetricFilter.
+/// Validates a `DeleteMetricFilter` request.
 pub fn delete(request: &pb::DeleteMetricFilterRequest, view: &State) -> Accepted<()> {
     let (group, name) = (find(Some(request.log_group_name()), None, view)?, request.filter_name());
     if !group.metric_filters.contains_key(name) {
@@ -83,7 +83,7 @@ pub fn delete(request: &pb::DeleteMetricFilterRequest, view: &State) -> Accepted
     Ok(((), changed(group, |group| drop(group.metric_filters.remove(name)))))
 }
 
-/// TestMetricFilter. Events are numbered from 1.
+/// Returns the matches for a `TestMetricFilter` request. Events are numbered from 1.
 pub fn test(request: &pb::TestMetricFilterRequest) -> Result<Vec<pb::MetricFilterMatchRecord>, ApiError> {
     let pattern =
         Pattern::parse(request.filter_pattern()).map_err(|error| ApiError::invalid(error.to_string()))?;
@@ -100,7 +100,7 @@ pub fn test(request: &pb::TestMetricFilterRequest) -> Result<Vec<pb::MetricFilte
     Ok((1..).zip(&request.log_event_messages).filter_map(record).collect())
 }
 
-/// A filter may publish what PutMetricData may.
+/// Checks a filter's metric against the same rules as `PutMetricData`.
 fn check_metric(given: &pb::MetricTransformation) -> Result<(), ApiError> {
     let namespace = given.metric_namespace();
     if is_built_in(namespace) {

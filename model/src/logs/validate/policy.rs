@@ -1,7 +1,7 @@
 //! Resource policies of CloudWatch Logs.
 //!
-//! On AWS they let other services write to log groups. Berth does not evaluate them, so a policy that allows has no effect,
-//! and one that denies is rejected.
+//! On AWS they let other services write to log groups. Berth does not evaluate them, so an `Allow` has no effect, and a
+//! policy with a `Deny` is rejected.
 
 use berth_proto::logs::v1 as pb;
 use serde_json::Value;
@@ -15,11 +15,11 @@ use crate::logs::{ResourcePolicy, SetPolicy};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
-/// Source: CloudWatch Logs API, `PutResourcePolicy.policyDocument`.
+/// The maximum length of a policy. Source: CloudWatch Logs API, `PutResourcePolicy.policyDocument`.
 const DOCUMENT_LENGTH: usize = 5_120;
 const NAME_LENGTH: usize = 255;
 
-/// PutResourcePolicy: the policy as it is stored.
+/// Validates a `PutResourcePolicy` request, and returns the policy as it will be stored.
 pub fn put(
     request: &pb::PutResourcePolicyRequest,
     view: &State,
@@ -38,7 +38,7 @@ pub fn put(
     Ok((shown(&key, &policy), Command::SetLogPolicy(Box::new(SetPolicy { key, seen, policy: Some(policy) }))))
 }
 
-/// DescribeResourcePolicies.
+/// Returns a page of policies for a `DescribeResourcePolicies` request.
 pub fn describe(request: &pb::DescribeResourcePoliciesRequest, view: &State) -> Listed<pb::ResourcePolicy> {
     let bounds = page_of(request.next_token.as_deref(), request.limit)?;
     let arn = request.resource_arn().trim_end_matches(":*");
@@ -60,7 +60,7 @@ pub fn describe(request: &pb::DescribeResourcePoliciesRequest, view: &State) -> 
     }))
 }
 
-/// DeleteResourcePolicy.
+/// Validates a `DeleteResourcePolicy` request.
 pub fn delete(request: &pb::DeleteResourcePolicyRequest, view: &State) -> Accepted<()> {
     let key = key(request.policy_name(), request.resource_arn(), view)?;
     if !view.log_policies.contains_key(&key) {
@@ -73,7 +73,7 @@ pub fn delete(request: &pb::DeleteResourcePolicyRequest, view: &State) -> Accept
     Ok(((), Command::SetLogPolicy(Box::new(SetPolicy { key, seen, policy: None }))))
 }
 
-/// See [`crate::logs::Policies`].
+/// Returns the key of a policy in [`crate::logs::Policies`]: its log group's ARN if one is given, otherwise its name.
 fn key(name: &str, resource_arn: &str, view: &State) -> Result<String, ApiError> {
     if !resource_arn.is_empty() {
         return Ok(view.scope().log_group(&tagged(resource_arn, view)?.name));
@@ -90,7 +90,8 @@ fn is_of_group(key: &str) -> bool {
     key.starts_with("arn:")
 }
 
-/// The generation of the stored policy, or 0, if it is the one that the client expects.
+/// Returns the stored policy's generation, or 0 if there is no policy. Returns an error if the client sent a different
+/// `expectedRevisionId`.
 fn generation(key: &str, expected: &str, view: &State) -> Result<u64, ApiError> {
     let current = view.log_policies.get(key).map_or(0, |known| known.generation);
     if expected.is_empty() || expected == current.to_string() {

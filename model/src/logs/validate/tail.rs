@@ -1,4 +1,4 @@
-//! StartLiveTail: which events are to be shown as they come.
+//! Validates `StartLiveTail` requests, which select the events to stream as they arrive.
 
 use std::sync::Arc;
 
@@ -12,21 +12,20 @@ use crate::logs::LogGroup;
 use crate::logs::pattern::Pattern;
 use crate::state::State;
 
-/// Source: CloudWatch Logs API, `StartLiveTail`.
+/// The maximum numbers of groups, streams and prefixes in a request. Source: CloudWatch Logs API, `StartLiveTail`.
 const GROUPS: usize = 10;
 const STREAMS: usize = 10;
 const PREFIXES: usize = 10;
 
-/// A part of what is shown: of one group, what one read gives.
+/// One query of a live tail session. There is one for each log group and stream prefix.
 #[derive(Clone, Debug)]
 pub struct Watched {
-    /// The group.
     pub group: Arc<LogGroup>,
-    /// Its events, without bounds of time.
+    /// The query for the group's events, without time bounds.
     pub events: peer::ReadLogEventsRequest,
 }
 
-/// What is to be shown.
+/// Validates a `StartLiveTail` request, and returns the queries to follow.
 pub fn start(request: &pb::StartLiveTailRequest, view: &State) -> Result<Vec<Watched>, ApiError> {
     let (groups, streams) = (&request.log_group_identifiers, &request.log_stream_names);
     let prefixes = &request.log_stream_name_prefixes;

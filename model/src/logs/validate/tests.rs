@@ -1,4 +1,4 @@
-//! What may be asked of log groups, streams and events.
+//! Tests of request validation for log groups, streams and events.
 
 use super::*;
 use crate::command::Envelope;

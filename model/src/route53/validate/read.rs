@@ -1,4 +1,4 @@
-//! Requests that read hosted zones, and how zones and changes are shown.
+//! Serves the requests that read hosted zones, and converts zones and changes to API messages.
 
 use berth_proto::route53::v1 as pb;
 
@@ -7,11 +7,11 @@ use crate::core::time::Timestamp;
 use crate::route53::{Vpc, Zone, name_servers, record, short_id};
 use crate::state::Installation;
 
-/// The largest pages. Source: Route 53 API, `MaxItems`.
+/// The maximum page sizes. Source: Route 53 API, `MaxItems`.
 const ZONES_PER_PAGE: usize = 100;
 const RECORDS_PER_PAGE: usize = 300;
 
-/// A zone as the API shows it.
+/// Converts a hosted zone to its API message.
 pub fn zone(zone: &Zone, view: &Installation) -> pb::HostedZone {
     pb::HostedZone {
         id: Some(format!("/hostedzone/{}", zone.id)),
@@ -25,7 +25,7 @@ pub fn zone(zone: &Zone, view: &Installation) -> pb::HostedZone {
     }
 }
 
-/// GetHostedZone.
+/// Returns the response to `GetHostedZone`.
 pub fn get(id: &str, view: &Installation) -> Result<pb::GetHostedZoneResponse, ApiError> {
     let found = view.route53().zone(id)?;
     let vpc = |vpc: &Vpc| pb::Vpc { vpc_region: Some(vpc.region.clone()), vpc_id: Some(vpc.id.clone()) };
@@ -36,7 +36,7 @@ pub fn get(id: &str, view: &Installation) -> Result<pb::GetHostedZoneResponse, A
     })
 }
 
-/// A change that was committed at this time. Changes are not stored: the id holds the time.
+/// Returns the `ChangeInfo` of a change committed at `at`. Changes are not stored: the change id encodes the time.
 pub fn change(at: Timestamp, comment: Option<String>) -> pb::ChangeInfo {
     pb::ChangeInfo {
         id: Some(format!("/change/C{:013X}", at.unix_ms())),
@@ -46,9 +46,9 @@ pub fn change(at: Timestamp, comment: Option<String>) -> pb::ChangeInfo {
     }
 }
 
-/// GetChange.
+/// Returns the `ChangeInfo` for a `GetChange` request.
 pub fn get_change(id: &str, now: Timestamp) -> Result<pb::ChangeInfo, ApiError> {
-    /// Another controller's clock may be ahead.
+    /// How far in the future the time in a change id may be, since another controller's clock may be ahead.
     const SKEW_MS: i64 = 3_600_000;
     let digits = short_id(id).strip_prefix('C').filter(|digits| digits.len() == 13);
     let unix_ms = digits.and_then(|digits| i64::from_str_radix(digits, 16).ok());
@@ -59,7 +59,7 @@ pub fn get_change(id: &str, now: Timestamp) -> Result<pb::ChangeInfo, ApiError> 
     Ok(change(Timestamp::from_unix_ms(unix_ms), None))
 }
 
-/// ListHostedZones.
+/// Returns the response to `ListHostedZones`.
 pub fn list(
     request: &pb::ListHostedZonesRequest,
     view: &Installation,
@@ -82,7 +82,7 @@ pub fn list(
     })
 }
 
-/// ListHostedZonesByName.
+/// Returns the response to `ListHostedZonesByName`.
 pub fn list_by_name(
     request: &pb::ListHostedZonesByNameRequest,
     view: &Installation,
@@ -103,7 +103,7 @@ pub fn list_by_name(
     })
 }
 
-/// ListHostedZonesByVPC.
+/// Returns the response to `ListHostedZonesByVPC`.
 pub fn list_by_vpc(
     request: &pb::ListHostedZonesByVpcRequest,
     view: &Installation,
@@ -124,7 +124,7 @@ pub fn list_by_vpc(
     })
 }
 
-/// ListResourceRecordSets.
+/// Returns the response to `ListResourceRecordSets`.
 pub fn list_records(
     request: &pb::ListResourceRecordSetsRequest,
     view: &Installation,
@@ -147,7 +147,7 @@ pub fn list_records(
     })
 }
 
-/// The tags of one resource.
+/// Returns the tags of a hosted zone.
 pub fn tags(kind: &str, id: &str, view: &Installation) -> Result<pb::ResourceTagSet, ApiError> {
     check_type(kind)?;
     let zone = view.route53().zone(id)?;
@@ -174,7 +174,7 @@ fn start(name: &str) -> String {
     if name.is_empty() { String::new() } else { record::reversed(name) }
 }
 
-/// Route 53 names the first item of the next page, and writes sizes as text.
+/// One page of a list. Route 53 uses the first item of the next page as its marker, and encodes page sizes as strings.
 struct Page<'a, T> {
     items: Vec<&'a T>,
     next: Option<&'a T>,

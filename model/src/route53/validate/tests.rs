@@ -1,4 +1,4 @@
-//! Hosted zones and record sets: what is accepted, what is rejected, and what agents are told.
+//! Tests of hosted zones and record sets: validation of changes, and the updates sent to agents.
 
 use berth_proto::agent::v1 as wire;
 
@@ -18,7 +18,7 @@ fn zone(world: &mut World, name: &str) -> String {
     id
 }
 
-/// Each change is `ACTION NAME TYPE VALUE`.
+/// Validates a batch of record changes, each written as `ACTION NAME TYPE VALUE`.
 fn batch(world: &World, id: &str, changes: &[&str]) -> Accepted<String> {
     let change = |text: &&str| {
         let words: Vec<Option<String>> = text.splitn(4, ' ').map(|word| Some(word.to_owned())).collect();

@@ -1,4 +1,4 @@
-//! Buckets and their settings.
+//! Validates requests for buckets and their settings.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +14,15 @@ use crate::s3::{Action, Bucket, Setting, view};
 use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
-/// The region in which S3 accepts a repeated CreateBucket.
+/// The region in which S3 accepts a repeated `CreateBucket` for an existing bucket.
 const FIRST_REGION: &str = "us-east-1";
 
 const OWNERSHIPS: [&str; 3] = ["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
 
-/// Reads one setting from a request.
+/// A function that parses one bucket setting from a request.
 pub type Parse = fn(&pb::BucketSettings) -> Result<Setting, ApiError>;
 
-/// CreateBucket. The request names its region.
+/// Validates a `CreateBucket` request. The bucket's region is the request's `location_constraint`.
 pub fn create(request: &pb::CreateBucketRequest, view: &Installation, now: Timestamp) -> Decided<()> {
     let (name, region) = (&request.bucket_name, &request.location_constraint);
     check_name(name)?;
@@ -48,12 +48,12 @@ pub fn create(request: &pb::CreateBucketRequest, view: &Installation, now: Times
     Ok(((), Some(command(name, Action::Create(bucket), view)?)))
 }
 
-/// DeleteBucket.
+/// Validates a `DeleteBucket` request.
 pub fn delete(name: &str, view: &Installation) -> Accepted<()> {
     Ok(((), command(name, Action::Delete, view)?))
 }
 
-/// A bucket as HeadBucket and ListBuckets return it.
+/// Converts a bucket to the message that `HeadBucket` and `ListBuckets` return.
 pub fn describe(name: &str, bucket: &Bucket, view: &Installation) -> pb::Bucket {
     pb::Bucket {
         name: name.to_owned(),
@@ -63,7 +63,7 @@ pub fn describe(name: &str, bucket: &Bucket, view: &Installation) -> pb::Bucket 
     }
 }
 
-/// The IAM action that reads a setting. `None` for a setting that is not known.
+/// Returns the IAM action needed to read a bucket setting, or `None` for an unknown setting.
 pub fn action_of(setting: &str) -> Option<&'static str> {
     Some(match setting {
         "accelerate" => "s3:GetAccelerateConfiguration",
@@ -88,7 +88,7 @@ pub fn action_of(setting: &str) -> Option<&'static str> {
     })
 }
 
-/// GetBucketSetting. A setting that cannot be changed has no field.
+/// Returns the response to `GetBucketSetting`. For a setting that Berth does not store, the response is empty.
 pub fn setting(
     request: &pb::GetBucketSettingRequest,
     view: &Installation,
@@ -111,18 +111,19 @@ pub fn setting(
     Ok(one)
 }
 
-/// The calls that change or delete one setting.
+/// Validates a request that changes or deletes one bucket setting.
 pub fn configure(bucket: &str, setting: Setting, view: &Installation) -> Accepted<()> {
     Ok(((), command(bucket, Action::Configure(setting), view)?))
 }
 
-/// PutBucketAcl, which accepts only what every bucket has.
+/// Validates a `PutBucketAcl` request. It changes nothing, and accepts only an ACL equivalent to the one that every
+/// bucket has.
 pub fn acl(request: &pb::PutBucketSettingRequest, view: &Installation) -> Result<(), ApiError> {
     view.s3().bucket(&request.bucket_name)?;
     check_acl(request.settings.as_ref().map_or("", |settings| &settings.acl))
 }
 
-/// The setting of PutBucketPolicy.
+/// Parses the setting in a `PutBucketPolicy` request.
 pub fn policy(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     let malformed = |text: String| ApiError::new(S3Error::MalformedPolicy.into(), text);
     if settings.policy.len() > POLICY_BYTES {
@@ -134,18 +135,18 @@ pub fn policy(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     )))
 }
 
-/// The setting of PutBucketTagging.
+/// Parses the setting in a `PutBucketTagging` request.
 pub fn tags(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     check_tags(&settings.tags).map(|()| Setting::Tags(settings.tags.clone()))
 }
 
-/// The setting of PutBucketOwnershipControls.
+/// Parses the setting in a `PutBucketOwnershipControls` request.
 pub fn ownership(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     check_ownership(&settings.object_ownership)
         .map(|()| Setting::Ownership(settings.object_ownership.clone()))
 }
 
-/// The setting of PutBucketVersioning.
+/// Parses the setting in a `PutBucketVersioning` request.
 pub fn versioning(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     match settings.versioning.as_str() {
         "Suspended" => Ok(Setting::Versioning(settings.versioning.clone())),
@@ -156,7 +157,7 @@ pub fn versioning(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     }
 }
 
-/// The setting of PutBucketLifecycle.
+/// Parses the setting in a `PutBucketLifecycle` request.
 pub fn lifecycle(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     let (rules, mut ids) = (&settings.lifecycle_rules, BTreeSet::new());
     if !(1..=LIFECYCLE_RULES).contains(&rules.len()) {

@@ -1,4 +1,4 @@
-//! Lists the objects of a bucket, in the order of their keys' bytes.
+//! Lists the objects of a bucket, sorted bytewise by key.
 
 use std::ops::Bound;
 
@@ -9,7 +9,8 @@ use crate::core::error::ApiError;
 use crate::s3::limits::KEYS_PER_CALL;
 use crate::state::Installation;
 
-/// ListObjects. A common prefix counts as one entry, and a page that ends with one continues after all its keys.
+/// Returns a page for `ListObjects`. A common prefix counts as one entry. If a page ends with a common prefix, the next
+/// page starts after all keys with that prefix.
 pub fn objects(
     request: &pb::ListObjectsRequest,
     view: &Installation,

@@ -15,18 +15,17 @@ use crate::s3::{Action, Object, UploadedPart, Write};
 use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
-/// What a read returns.
+/// The object and byte range that a `GetObject` or `HeadObject` request selects.
 #[derive(Debug)]
 pub struct Selection<'a> {
-    /// The object.
     pub object: &'a Object,
-    /// Its description.
+    /// The object's metadata for the response.
     pub head: pb::HeadObjectResponse,
-    /// The bytes to return.
+    /// The byte range to return.
     pub bytes: Range<u64>,
 }
 
-/// An object as lists and writes return it.
+/// Converts an object to the message that list and write calls return.
 pub fn describe(key: &str, object: &Object) -> pb::Object {
     pb::Object {
         key: key.to_owned(),
@@ -37,7 +36,7 @@ pub fn describe(key: &str, object: &Object) -> pb::Object {
     }
 }
 
-/// GetObject and HeadObject.
+/// Validates a `GetObject` or `HeadObject` request, and returns the selected object and byte range.
 pub fn select<'a>(request: &pb::GetObjectRequest, view: &'a Installation) -> Result<Selection<'a>, ApiError> {
     let object = view.s3().bucket(&request.bucket_name)?.object(&request.key)?;
     let is_not_modified = !is_modified(object, request.conditions.as_ref())?;
@@ -65,13 +64,13 @@ pub fn select<'a>(request: &pb::GetObjectRequest, view: &'a Installation) -> Res
     Ok(Selection { object, head, bytes: selected.unwrap_or(whole) })
 }
 
-/// The source of a copy, if it meets the request's conditions.
+/// Returns the source object of a copy, if it meets the request's preconditions.
 pub fn source<'a>(source: &pb::CopySource, view: &'a Installation) -> Result<&'a Object, ApiError> {
     let object = view.s3().bucket(&source.bucket_name)?.object(&source.key)?;
     if is_modified(object, source.conditions.as_ref())? { Ok(object) } else { Err(precondition_failed()) }
 }
 
-/// The bytes that a range selects of an object of this size. There is at least one.
+/// Resolves a requested range against an object of `size` bytes. The result is never empty.
 pub fn resolve(range: &pb::Range, size: u64) -> Result<Range<u64>, ApiError> {
     let bytes = match (range.first, range.last) {
         (Some(first), last) => first..last.map_or(size, |last| last.saturating_add(1).min(size)),
@@ -83,7 +82,7 @@ pub fn resolve(range: &pb::Range, size: u64) -> Result<Range<u64>, ApiError> {
     Ok(bytes)
 }
 
-/// What can be checked of PutObject before its bytes are received.
+/// Runs the checks of a `PutObject` request that are possible before its body is received.
 pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &Installation) -> Result<(), ApiError> {
     check_new(&request.key, request.attributes.as_ref(), &request.server_side_encryption, &request.acl)?;
     check_content(request.content.as_ref())?;
@@ -95,7 +94,7 @@ pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &Installation)
     view.s3().check_room(if is_new { ENTRY_BYTES + PART_ENTRY_BYTES } else { 0 })
 }
 
-/// PutObject, after [`check_put`] and with its bytes stored.
+/// Validates a `PutObject` request, after [`check_put`] has passed and the body has been stored.
 pub fn put(
     request: &pb::PutObjectRequest,
     (stored, sealed_key): (UploadedPart, Vec<u8>),
@@ -114,7 +113,8 @@ pub fn put(
     write((&request.bucket_name, &request.key), object, request.conditions.as_ref(), None, view)
 }
 
-/// CopyObject. The copy shares the source's blobs. `reseal` seals the source's data key for the copy.
+/// Validates a `CopyObject` request. The copy shares the source's blobs. `reseal` re-encrypts the source's data key for
+/// the copy.
 pub fn copy(
     request: &pb::CopyObjectRequest,
     reseal: impl FnOnce(&pb::CopySource, &Object) -> Result<Vec<u8>, ApiError>,
@@ -143,7 +143,7 @@ pub fn copy(
     write((&request.bucket_name, &request.key), object, request.conditions.as_ref(), copy_of, view)
 }
 
-/// DeleteObject and DeleteObjects.
+/// Validates a `DeleteObject` or `DeleteObjects` request.
 pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &Installation) -> Decided<()> {
     if !(1..=KEYS_PER_CALL).contains(&keys.len()) {
         return Err(ApiError::invalid(format!("One request can delete 1 to {KEYS_PER_CALL} objects.")));
@@ -158,7 +158,7 @@ pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &Inst
     Ok(((), Some(command(bucket, action, view)?)))
 }
 
-/// PutObjectTagging and DeleteObjectTagging.
+/// Validates a `PutObjectTagging` or `DeleteObjectTagging` request.
 pub fn tag(bucket: &str, key: &str, tags: &BTreeMap<String, String>, view: &Installation) -> Accepted<()> {
     check_key(key)?;
     check_object_tags(tags)?;
@@ -186,7 +186,8 @@ pub(super) fn write(
     Ok((described, command(bucket, Action::PutObject(write), view)?))
 }
 
-/// The entity tag that the old object must have, and whether there must be none.
+/// Returns the preconditions of a write: the entity tag that the existing object must have, and whether the key must be
+/// unused.
 fn write_conditions(conditions: Option<&pb::Conditions>) -> Result<(Option<String>, bool), ApiError> {
     let Some(conditions) = conditions else { return Ok((None, false)) };
     let has_time = conditions.if_modified_since.is_some() || conditions.if_unmodified_since.is_some();

@@ -1,4 +1,4 @@
-//! Multipart uploads.
+//! Validates requests for multipart uploads.
 
 use berth_proto::s3::v1 as pb;
 
@@ -12,7 +12,7 @@ use crate::s3::{Action, Object, Upload, UploadedPart};
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission, Decided};
 
-/// CreateMultipartUpload.
+/// Validates a `CreateMultipartUpload` request.
 pub fn create(
     request: &pb::CreateMultipartUploadRequest,
     sealed_key: Vec<u8>,
@@ -34,7 +34,8 @@ pub fn create(
     ))
 }
 
-/// The upload that a request names. The key must be its own, because permissions are checked for that key.
+/// Returns the multipart upload that a request names. The request's key must match the upload's, because permissions
+/// are checked for the request's key.
 pub fn find<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Result<&'a Upload, ApiError> {
     let upload = view.s3().bucket(&request.bucket_name)?.upload(&request.upload_id)?;
     if upload.request.key != request.key {
@@ -46,7 +47,7 @@ pub fn find<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Result<&
     Ok(upload)
 }
 
-/// What can be checked of a part before its bytes are received.
+/// Runs the checks of a part that are possible before its bytes are received.
 pub fn check_part<'a>(
     request: &pb::UploadRequest,
     (number, size): (u32, u64),
@@ -72,7 +73,8 @@ pub fn check_part<'a>(
     Ok(upload)
 }
 
-/// UploadPart and UploadPartCopy, after [`check_part`] and with the bytes stored.
+/// Validates an `UploadPart` or `UploadPartCopy` request, after [`check_part`] has passed and the bytes have been
+/// stored.
 pub fn put_part(
     request: &pb::UploadRequest,
     number: u32,
@@ -84,13 +86,14 @@ pub fn put_part(
     Ok((described, command(&request.bucket_name, action, view)?))
 }
 
-/// The object that an earlier CompleteMultipartUpload created, if the key still has it.
+/// Returns the object that an earlier `CompleteMultipartUpload` of this upload created, unless it has since been
+/// replaced or deleted.
 pub fn completed<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Option<&'a Object> {
     let object = view.s3().bucket(&request.bucket_name).ok()?.object(&request.key).ok()?;
     (object.upload_id.as_ref() == Some(&request.upload_id)).then_some(object)
 }
 
-/// The parts that CompleteMultipartUpload lists.
+/// Returns the uploaded parts that a `CompleteMultipartUpload` request lists.
 pub fn listed<'a>(
     request: &pb::CompleteMultipartUploadRequest,
     upload: &'a Upload,
@@ -126,7 +129,8 @@ pub fn listed<'a>(
     Ok(parts)
 }
 
-/// CompleteMultipartUpload. The caller has computed the entity tag of the listed parts and verified the request's checksum.
+/// Validates a `CompleteMultipartUpload` request. The caller has computed the entity tag of the listed parts and
+/// verified the request's checksum.
 pub fn complete(
     request: &pb::CompleteMultipartUploadRequest,
     etag: &str,
@@ -152,19 +156,19 @@ pub fn complete(
     Ok((object, Some(command)))
 }
 
-/// AbortMultipartUpload.
+/// Validates an `AbortMultipartUpload` request.
 pub fn abort(request: &pb::UploadRequest, view: &Installation) -> Accepted<()> {
     find(request, view)?;
     Ok(((), command(&request.bucket_name, Action::AbortUploads(vec![request.upload_id.clone()]), view)?))
 }
 
-/// ListParts.
+/// Returns the response to `ListParts`.
 pub fn parts(request: &pb::UploadRequest, view: &Installation) -> Result<pb::ListPartsResponse, ApiError> {
     let parts = find(request, view)?.parts.iter().map(|(number, part)| describe_part(*number, part));
     Ok(pb::ListPartsResponse { parts: parts.collect() })
 }
 
-/// ListMultipartUploads, by key and id.
+/// Returns the response to `ListMultipartUploads`, sorted by key and upload id.
 pub fn list(
     request: &pb::BucketRequest,
     view: &Installation,

@@ -10,25 +10,26 @@ use crate::plan::Plan;
 use crate::schedules::run::{Run, RunPolicy, Status, shortened};
 use crate::state::State;
 
-/// How often the tasks of a run are looked at.
+/// How often the tasks of a run are polled.
 const POLL: Duration = Duration::from_millis(500);
-/// The delay of the first rerun. It doubles with each further one, up to the second value.
+/// The initial and the maximum delay before a rerun. The delay doubles with each rerun.
 const RERUN_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// How the tasks of an attempt ended.
+/// The outcome of the tasks of one run attempt.
 #[derive(Default)]
 struct Exit {
     code: Option<i32>,
-    /// Why the attempt failed.
+    /// Why the attempt failed, or `None` if it succeeded.
     failure: Option<String>,
     is_stopped_by_user: bool,
 }
 
-/// Advances a run that has had an attempt.
+/// Advances a run that has started at least one attempt.
 pub(super) fn follow(run: &mut Run, policy: RunPolicy, view: &State, now: Timestamp, plan: &mut Plan) {
     let tasks: Vec<Option<&Task>> = run.tasks.iter().map(|arn| task(arn, view)).collect();
     let is_running = tasks.iter().flatten().any(|task| !has_ended(task, view));
-    // A task that ended in time has not timed out, however late a leader sees it.
+    // Check the timeout only for unfinished runs: a task that stopped before its timeout has not timed out, even if the
+    // leader notices late.
     if is_running || run.status == Status::Waiting || !run.pending.is_empty() {
         time_out(run, policy, now, plan);
     }
@@ -92,13 +93,14 @@ fn task<'a>(arn: &str, view: &'a State) -> Option<&'a Task> {
     view.task(arn.rsplit('/').next()?.parse().ok()?).map(AsRef::as_ref)
 }
 
-/// A task on a lost host may still run, so it counts as ended only once somebody has asked to stop it.
+/// Whether a task has ended. A task on a lost host may still be running, so it counts as ended only once its desired
+/// status is STOPPED.
 fn has_ended(task: &Task, view: &State) -> bool {
     let is_lost = || view.instance(task.instance).is_none_or(|instance| !instance.connected);
     task.is_stopped() || (task.desired == DesiredStatus::Stopped && is_lost())
 }
 
-/// The first failure among the tasks.
+/// Returns the outcome of an attempt: the first failure among its tasks, or else success.
 fn exit(tasks: &[Option<&Task>], view: &State) -> Exit {
     let gone = || Exit { failure: Some("The task no longer exists.".to_owned()), ..Exit::default() };
     let mut exits = tasks.iter().map(|task| task.map_or_else(gone, |task| exit_of(task, view)));
@@ -111,7 +113,8 @@ fn exit_of(task: &Task, view: &State) -> Exit {
     let observed = |name: &str| task.observed.containers.iter().find(|container| container.name == name);
     let essential = containers.filter(|it| it.essential).filter_map(|it| observed(&it.name));
     let exited: Vec<_> = essential.filter_map(|container| Some((container, container.exit_code?))).collect();
-    // When one essential container exits, the others are stopped. So a signal is a failure only in the first.
+    // When one essential container exits, the others are stopped with a signal. So exit codes 137 and 143 count as a
+    // failure only in the first container, or after an out-of-memory kill.
     let failed = exited.iter().find(|(container, code)| match code {
         137 | 143 => container.reason.contains("OutOfMemory"),
         _ => *code != 0,

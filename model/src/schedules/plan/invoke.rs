@@ -1,4 +1,4 @@
-//! The deliveries that start an attempt of a run.
+//! Builds the outbox deliveries that start an attempt of a run.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::schedules::run::{Run, Status};
 use crate::schedules::view::{Job, Source};
 use crate::state::State;
 
-/// Begins the next attempt. Its tokens follow from the run, so ECS recognises a RunTask that a new leader repeats.
+/// Begins a run's next attempt and returns its deliveries. Their idempotency tokens are derived from the run, so ECS
+/// deduplicates a `RunTask` call that a new leader repeats.
 pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) -> Vec<(Origin, Delivery)> {
     if job.targets.is_empty() {
         run.end(Status::Failed, "The rule has no targets.", now);
@@ -43,7 +44,7 @@ pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) 
     deliveries
 }
 
-/// Fails a run whose delivery has left the outbox without a result, as it does when its job is deleted.
+/// Fails a run whose delivery was removed from the outbox without a result, which happens when the job is deleted.
 pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
     let origins = || job.into_iter().flat_map(|job| &job.targets).map(|(origin, _)| origin);
     let before = run.pending.len();
@@ -53,7 +54,8 @@ pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
     }
 }
 
-/// The target and the text of a schedule's delivery. Source: EventBridge Scheduler user guide, "Adding context attributes".
+/// Returns the target and the payload of a schedule's delivery. Source: EventBridge Scheduler user guide, "Adding
+/// context attributes".
 fn of_schedule(schedule: &Schedule, event: Event<'_>, run: &Run, view: &State) -> (Arc<Target>, String) {
     let event = Event { source: "aws.scheduler", ..event };
     let spec = schedule.spec.target.as_ref();

@@ -1,4 +1,4 @@
-//! Jobs through time, with the outbox's results and the agents' reports made by hand.
+//! Tests of the job planner in simulated time, with hand-made delivery results and agent reports.
 
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -31,7 +31,7 @@ impl Clock {
         Self { world, now }
     }
 
-    /// With a job that fires every minute from now.
+    /// Creates a test clock with a job that fires every minute from now.
     fn with_job(policy: Json) -> Self {
         let mut clock = Self::new();
         let request =
@@ -52,7 +52,7 @@ impl Clock {
         state.apply(state.revision() + 1, &Envelope { command, issued_at, traceparent: None }).reply
     }
 
-    /// Lets time pass without a leader, and then plans until nothing is left.
+    /// Advances the time without planning, as if there were no leader, and then plans until no commands remain.
     fn pass(&mut self, seconds: u64) {
         self.now = self.now.plus(Duration::from_secs(seconds));
         for _ in 0..1_000 {
@@ -75,7 +75,7 @@ impl Clock {
         self.runs().iter().map(|run| run.status).collect()
     }
 
-    /// Gives the oldest pending delivery this result.
+    /// Records this result for the oldest pending delivery.
     fn settle(&mut self, attempt: Attempt) {
         let token = self.runs().into_iter().flat_map(|run| run.pending).next().unwrap();
         let (state, origin) =

@@ -1,4 +1,4 @@
-//! The operations of EventBridge Scheduler on groups and their tags.
+//! Validates EventBridge Scheduler requests for schedule groups and their tags.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::schedules::{Command as Change, DEFAULT_GROUP, Group, group_arn};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided};
 
-/// CreateScheduleGroup. Returns the ARN.
+/// Validates a `CreateScheduleGroup` request. Returns the group's ARN.
 pub fn create(
     request: &pb::CreateScheduleGroupRequest,
     view: &State,
@@ -42,7 +42,7 @@ pub fn create(
     }
 }
 
-/// GetScheduleGroup.
+/// Returns the response to `GetScheduleGroup`.
 pub fn get(
     request: &pb::GetScheduleGroupRequest,
     view: &State,
@@ -52,7 +52,7 @@ pub fn get(
     Ok(pb::GetScheduleGroupResponse { arn, name, state, creation_date, last_modification_date })
 }
 
-/// ListScheduleGroups.
+/// Returns the response to `ListScheduleGroups`.
 pub fn list(
     request: &pb::ListScheduleGroupsRequest,
     view: &State,
@@ -67,7 +67,7 @@ pub fn list(
     Ok(pb::ListScheduleGroupsResponse { next_token: page.next_token, schedule_groups })
 }
 
-/// DeleteScheduleGroup, with its schedules.
+/// Validates a `DeleteScheduleGroup` request, which also deletes the group's schedules.
 pub fn delete(request: &pb::DeleteScheduleGroupRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     if request.name() == DEFAULT_GROUP {
         return Err(invalid("The default schedule group cannot be deleted."));
@@ -75,17 +75,17 @@ pub fn delete(request: &pb::DeleteScheduleGroupRequest, view: &State, _: &mut Ad
     Ok(((), command(Change::DeleteGroup(find(request.name(), view)?.name))))
 }
 
-/// TagResource.
+/// Validates a `TagResource` request.
 pub fn tag(request: &pb::TagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     retag(at(request.resource_arn(), view)?, pairs(&request.tags)?, &[])
 }
 
-/// UntagResource.
+/// Validates an `UntagResource` request.
 pub fn untag(request: &pb::UntagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     retag(at(request.resource_arn(), view)?, BTreeMap::new(), &request.tag_keys)
 }
 
-/// ListTagsForResource.
+/// Returns the response to `ListTagsForResource`.
 pub fn tags(
     request: &pb::ListTagsForResourceRequest,
     view: &State,
@@ -96,7 +96,7 @@ pub fn tags(
     })
 }
 
-/// The group with this ARN.
+/// Returns the schedule group with this ARN.
 pub fn at(arn: &str, view: &State) -> Result<Group, ApiError> {
     let name = arn.strip_prefix(&group_arn(view.scope(), ""));
     find(

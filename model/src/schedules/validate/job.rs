@@ -1,4 +1,4 @@
-//! Berth's own operations on jobs.
+//! Validates the requests of Berth's own jobs API.
 
 use berth_proto::ecs::v1::NetworkMode;
 use berth_proto::jobs::v1 as pb;
@@ -18,10 +18,10 @@ use crate::schedules::{Advance, Command as Change, JobKey, Schedule};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
-/// Jobs of one ListJobs response.
+/// The maximum number of jobs in one `ListJobs` response.
 const PAGE: usize = 500;
 
-/// ListJobs.
+/// Returns a page of job keys for a `ListJobs` request.
 pub fn list(request: &pb::ListJobsRequest, view: &State) -> Listed<JobKey> {
     let cluster = Some(&request.cluster)
         .filter(|it| !it.is_empty())
@@ -33,7 +33,7 @@ pub fn list(request: &pb::ListJobsRequest, view: &State) -> Listed<JobKey> {
     Ok(page::parse(Some(&request.next_token), None, PAGE)?.cut(keys, Order::Ascending, JobKey::to_string))
 }
 
-/// DescribeJob. A deleted job is found while its history is retained.
+/// Looks up the job for a `DescribeJob` request. A deleted job is found as long as its history is retained.
 pub fn describe(request: &pb::DescribeJobRequest, view: &State) -> Result<JobKey, ApiError> {
     let key = view::key_of(&request.name, view);
     if view.schedules.history(&key).is_some() {
@@ -43,7 +43,7 @@ pub fn describe(request: &pb::DescribeJobRequest, view: &State) -> Result<JobKey
     }
 }
 
-/// PutJob.
+/// Validates a `PutJob` request.
 pub fn put(request: &pb::PutJobRequest, view: &State, admission: &mut Admission) -> Decided<JobKey> {
     let (group, name) = view::schedule_name(&request.name, view);
     let given = request.policy.clone().unwrap_or_default();
@@ -73,7 +73,7 @@ pub fn put(request: &pb::PutJobRequest, view: &State, admission: &mut Admission)
     }
 }
 
-/// UpdateJob.
+/// Validates an `UpdateJob` request.
 pub fn update(request: &pb::UpdateJobRequest, view: &State, admission: &mut Admission) -> Accepted<JobKey> {
     let (key, job) = find(&request.name, view)?;
     let current = view.schedules.history(&key).map(|history| history.policy).unwrap_or_default();
@@ -98,7 +98,7 @@ pub fn update(request: &pb::UpdateJobRequest, view: &State, admission: &mut Admi
     Ok((key.clone(), with_policy(schedule, key, policy)))
 }
 
-/// RunJob. The planner starts the run.
+/// Validates a `RunJob` request. It only records the run, which the planner then starts.
 pub fn run(request: &pb::RunJobRequest, view: &State, admission: &mut Admission) -> Accepted<Run> {
     let ((job, _), empty) = (find(&request.name, view)?, History::default());
     let history = view.schedules.history(&job).unwrap_or(&empty);
@@ -120,7 +120,7 @@ pub fn run(request: &pb::RunJobRequest, view: &State, admission: &mut Admission)
     Ok((run, command(Change::Advance(advance))))
 }
 
-/// DeleteJob.
+/// Validates a `DeleteJob` request.
 pub fn delete(request: &pb::DeleteJobRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     let (key, job) = find(&request.name, view)?;
     match job.source {
@@ -160,7 +160,8 @@ fn policy(overlap: &str, timeout_seconds: i32, reruns: i32) -> Result<RunPolicy,
     Ok(RunPolicy { overlap, timeout_seconds, reruns })
 }
 
-/// It has no role, so it names the revision that the caller is allowed to run, and never a later one.
+/// Builds the target of a job. The target has no role, so it is pinned to the task definition revision that the caller
+/// is allowed to run, and never uses a later revision.
 fn target(task: &pb::TaskTarget, view: &State) -> Result<aws::Target, ApiError> {
     let cluster = name::active_cluster(Some(task.cluster.as_str()).filter(|it| !it.is_empty()), view)?;
     let definition = name::usable_task_definition(Some(&task.task_definition), view)?;

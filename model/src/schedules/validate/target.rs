@@ -14,7 +14,7 @@ use crate::events::target::{Destination, Retry, Target};
 use crate::schedules::limits::INPUT_BYTES;
 use crate::state::State;
 
-/// The services of universal targets: their names in the ARN, and in botocore.
+/// The services that universal targets support, as (name in the target ARN, name in botocore).
 const SERVICES: [(&str, &str); 8] = [
     ("applicationautoscaling", "application-autoscaling"),
     ("autoscaling", "autoscaling"),
@@ -26,14 +26,15 @@ const SERVICES: [(&str, &str); 8] = [
     ("ssm", "ssm"),
 ];
 
-/// The service and the operation of a target such as `arn:aws:scheduler:::aws-sdk:ecs:updateService`, as botocore names them.
+/// Parses a universal target such as `arn:aws:scheduler:::aws-sdk:ecs:updateService` into botocore's service and
+/// operation names.
 pub fn universal(arn: &str) -> Option<(&'static str, String)> {
     let (service, operation) = split_arn(arn)?.1.strip_prefix("aws-sdk:")?.split_once(':')?;
     let (_, service) = SERVICES.into_iter().find(|(sdk_name, _)| *sdk_name == service)?;
     operation.split_at_checked(1).map(|(first, rest)| (service, first.to_ascii_uppercase() + rest))
 }
 
-/// Only PutJob may leave the role out.
+/// Checks that a target has a role ARN. Only `PutJob` may omit the role.
 pub(super) fn require_role(target: Option<&pb::Target>) -> Result<(), ApiError> {
     match target.and_then(|target| split_arn(target.role_arn())) {
         Some(("iam", resource)) if resource.starts_with("role/") => Ok(()),
@@ -98,7 +99,8 @@ fn destination(spec: &pb::Target) -> Result<Destination, ApiError> {
     }
 }
 
-/// The attempt number is the only context attribute that can stand outside a string.
+/// Checks that a target's input is a JSON object. The attempt number is the only context attribute that may appear
+/// outside a string, so it is substituted first.
 fn require_object(input: &str) -> Result<(), ApiError> {
     let parsed = serde_json::from_str::<Value>(&input.replace("<aws.scheduler.attempt-number>", "1"));
     if input.is_empty() || parsed.is_ok_and(|value| value.is_object()) {
@@ -107,7 +109,7 @@ fn require_object(input: &str) -> Result<(), ApiError> {
     Err(invalid("Target.Input must be a JSON object for this target."))
 }
 
-/// The same parameters as EventBridge has them.
+/// Converts Scheduler's `EcsParameters` to the equivalent EventBridge message.
 fn parameters(ecs: &pb::EcsParameters) -> Result<events::EcsParameters, ApiError> {
     let ecs = ecs.clone();
     let network = ecs.network_configuration.and_then(|network| network.awsvpc_configuration);
@@ -149,7 +151,7 @@ fn parameters(ecs: &pb::EcsParameters) -> Result<events::EcsParameters, ApiError
     })
 }
 
-/// Terraform sends `{"key": K, "value": V}`, and other tools `{K: V}`.
+/// Parses one entry of `EcsParameters.Tags`. Terraform sends `{"key": K, "value": V}`, and other tools send `{K: V}`.
 fn tags(entry: &prost_types::Value) -> Result<Vec<events::Tag>, ApiError> {
     let wrong = || invalid("Each of EcsParameters.Tags must be an object of strings.");
     let Some(Kind::StructValue(object)) = &entry.kind else { return Err(wrong()) };

@@ -1,4 +1,4 @@
-//! Explain: what every instance answers to a task, by the same placer that would place it.
+//! Explains task placement: whether each instance can run a task, according to the same placer that would place it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,28 +26,28 @@ use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::Admission;
 
-/// Why a task is where it is, or nowhere.
+/// An explanation of why a task was placed on its instance, or why it cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// The cluster whose instances were asked.
+    /// The cluster whose instances were checked.
     pub cluster: ClusterName,
-    /// In one or two sentences.
+    /// A summary in one or two sentences.
     pub summary: String,
-    /// Where the next such task would go.
+    /// The instance on which the next identical task would be placed, if any.
     pub chosen: Option<InstanceId>,
-    /// What every instance answers; nothing is in the way on those that could take it.
+    /// The placement result for every instance. Instances that could run the task have no obstacle.
     pub answers: Vec<Refusal>,
-    /// The refusals by what is in the way.
+    /// The number of rejected instances for each reason.
     pub groups: Vec<(String, u32)>,
-    /// What was kept of the last attempt that failed.
+    /// The stored record of the service's last failed placement attempt.
     pub recorded: Option<Refused>,
     /// Why the task was placed where it is.
     pub decision: Option<Arc<Decision>>,
-    /// Where in the queue it is.
+    /// The task's position in the queue, if it is queued.
     pub position: Option<Position>,
 }
 
-/// Explain.
+/// Explains the placement of the task, service or `RunTask` request that an `Explain` request names.
 pub fn explain(
     request: &ExplainRequest,
     view: &State,
@@ -127,7 +127,7 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
 fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, ApiError> {
     let decision = task.scheduling.decision.clone();
     let Some(definition) = view.task_definition(&task.definition) else {
-        // There will be no other like it, but what became of this one can be told.
+        // The task definition was deleted, so no identical task can be placed. Explain only this task's placement.
         let answer = Answer { chosen: None, answers: Refusals::default() };
         return Ok(Explanation {
             decision,
@@ -165,7 +165,7 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
     Ok(Explanation { decision, position, ..answer.explanation(&task.cluster, summary, None) })
 }
 
-/// Where in the queue a task is, and what it waits for.
+/// Describes a queued task's position in the queue and what it is waiting for.
 fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answer, now: Timestamp) -> String {
     let queueing = task.scheduling.queue;
     let priority = queueing.map_or(0, |queueing| queueing.priority);
@@ -191,7 +191,7 @@ fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answe
     text
 }
 
-/// What adds instances for a queued task, in sentences with a leading space.
+/// Describes where new instances for a queued task would come from. The text is empty or starts with a space.
 fn supply(view: &State, task: &Task) -> String {
     match Supply::of_task(view, task) {
         Some(supply) => {
@@ -206,7 +206,7 @@ fn spaced(sentence: Option<String>) -> String {
     sentence.map(|sentence| format!(" {sentence}")).unwrap_or_default()
 }
 
-/// Where a task is, why there, and what it waits for.
+/// Describes where a task was placed, why it was placed there, and what it is waiting for.
 fn whereabouts(view: &State, task: &Task) -> String {
     let why = task.scheduling.decision.as_ref().map(|decision| format!(" {}", decision.text()));
     let mut text = location(view, task);
@@ -256,7 +256,7 @@ fn location(view: &State, task: &Task) -> String {
     text
 }
 
-/// What the placer says.
+/// The result of a trial placement: the chosen instance, and the result for every instance.
 struct Answer {
     chosen: Option<InstanceId>,
     answers: Refusals,

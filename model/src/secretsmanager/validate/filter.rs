@@ -1,15 +1,15 @@
-//! Which secrets a list is to have.
+//! The filters of `ListSecrets`.
 
 use berth_proto::secretsmanager::v1 as pb;
 
 use crate::core::error::ApiError;
 use crate::secretsmanager::Secret;
 
-/// Source: Secrets Manager API, `Filter.Key`.
+/// The valid filter keys. Source: Secrets Manager API, `Filter.Key`.
 const KEYS: [&str; 7] =
     ["description", "name", "tag-key", "tag-value", "primary-region", "owning-service", "all"];
 
-/// Refuses filters that ListSecrets does not have.
+/// Rejects filter keys that `ListSecrets` does not support.
 pub(super) fn check(filters: &[pb::Filter]) -> Result<(), ApiError> {
     match filters.iter().find(|filter| !KEYS.contains(&filter.key())) {
         None => Ok(()),
@@ -21,12 +21,12 @@ pub(super) fn check(filters: &[pb::Filter]) -> Result<(), ApiError> {
     }
 }
 
-/// Whether a secret passes all of them.
+/// Whether a secret matches all filters.
 pub(super) fn pass(filters: &[pb::Filter], secret: &Secret) -> bool {
     filters.iter().all(|filter| filter.values.iter().any(|value| passes(filter.key(), value, secret)))
 }
 
-/// A value with `!` before it is one that is not wanted.
+/// Whether a secret matches one filter value. A leading `!` negates the value.
 fn passes(key: &str, value: &str, secret: &Secret) -> bool {
     match value.strip_prefix('!') {
         Some(unwanted) => !begins(key, unwanted, secret),
@@ -50,7 +50,7 @@ fn begins(key: &str, value: &str, secret: &Secret) -> bool {
                 .collect();
             value.to_lowercase().split_whitespace().any(|word| texts.iter().any(|text| text.contains(word)))
         }
-        // No secret here is of another region or of another service.
+        // `primary-region` and `owning-service` never match, because Berth has no replicated or service-owned secrets.
         _ => false,
     }
 }

@@ -1,10 +1,10 @@
-//! GetRandomPassword: which characters a password is made of. Who draws them is for the caller to say.
+//! `GetRandomPassword`: chooses the characters that a password may contain. The caller supplies the randomness.
 
 use berth_proto::secretsmanager::v1 as pb;
 
 use crate::core::error::{ApiError, Exception};
 
-/// Source: Secrets Manager API, `PasswordLength`.
+/// The default and maximum password length. Source: Secrets Manager API, `PasswordLength`.
 const DEFAULT_LENGTH: i64 = 32;
 const LONGEST: i64 = 4_096;
 
@@ -13,17 +13,17 @@ const LOWERCASE: &str = "abcdefghijklmnopqrstuvwxyz";
 const NUMBERS: &str = "0123456789";
 const PUNCTUATION: &str = "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~";
 
-/// How a password is made.
+/// The length and allowed characters of a random password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipe {
     length: usize,
-    /// Kinds of characters of which one has to be in it.
+    /// Character classes that must each appear at least once in the password.
     required: Vec<Vec<char>>,
-    /// Everything that may be in it.
+    /// All characters that the password may contain.
     all: Vec<char>,
 }
 
-/// What a request asks for.
+/// Validates a `GetRandomPassword` request, and returns the password's length and allowed characters.
 pub fn recipe(request: &pb::GetRandomPasswordRequest) -> Result<Recipe, ApiError> {
     let length = request.password_length.unwrap_or(DEFAULT_LENGTH);
     let length = usize::try_from(length).ok().filter(|_| (1..=LONGEST).contains(&length)).ok_or_else(|| {
@@ -66,14 +66,14 @@ pub fn recipe(request: &pb::GetRandomPasswordRequest) -> Result<Recipe, ApiError
 // === impl Recipe ===
 
 impl Recipe {
-    /// A password. `below` draws a number below another one, each as likely as the next.
+    /// Generates a password. `below(n)` must return a uniformly random number less than `n`.
     pub fn draw(&self, below: impl Fn(usize) -> usize) -> String {
         let one_of = |letters: &Vec<char>| letters[below(letters.len())];
         let mut password: Vec<char> = self.required.iter().map(one_of).collect();
         while password.len() < self.length {
             password.push(one_of(&self.all));
         }
-        // Nobody is to know where the required ones are.
+        // Shuffle, so that the positions of the required characters are unpredictable.
         for end in (1..password.len()).rev() {
             password.swap(end, below(end + 1));
         }
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// Draws that are different each time, and the same in each run.
+    /// Generates a password with a fixed-seed pseudo-random sequence, so that tests are deterministic.
     fn draw(recipe: &Recipe) -> String {
         let state = Cell::new(7_usize);
         recipe.draw(|bound| {

@@ -13,7 +13,7 @@ use crate::validate::{Accepted, unsupported};
 
 const PUBLIC: &str = "The policy allows every principal to access the secret.";
 
-/// GetResourcePolicy.
+/// Serves a `GetResourcePolicy` request.
 pub fn get(
     request: &pb::GetResourcePolicyRequest,
     view: &State,
@@ -29,7 +29,7 @@ pub fn get(
     })
 }
 
-/// PutResourcePolicy. The result is the ARN and the name of the secret.
+/// Validates a `PutResourcePolicy` request. Returns the secret's ARN and name.
 pub fn put(request: &pb::PutResourcePolicyRequest, view: &State) -> Accepted<(String, String)> {
     let policy = parse(request.resource_policy())?;
     if request.block_public_policy() && policy.is_public() {
@@ -38,12 +38,12 @@ pub fn put(request: &pb::PutResourcePolicyRequest, view: &State) -> Accepted<(St
     set(request.secret_id(), request.policy_name.as_deref(), Some(policy), view)
 }
 
-/// DeleteResourcePolicy. The result is the ARN and the name of the secret.
+/// Validates a `DeleteResourcePolicy` request. Returns the secret's ARN and name.
 pub fn delete(request: &pb::DeleteResourcePolicyRequest, view: &State) -> Accepted<(String, String)> {
     set(request.secret_id(), request.policy_name.as_deref(), None, view)
 }
 
-/// ValidateResourcePolicy.
+/// Checks the policy in a `ValidateResourcePolicy` request.
 pub fn check(
     request: &pb::ValidateResourcePolicyRequest,
     view: &State,

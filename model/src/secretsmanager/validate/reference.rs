@@ -1,6 +1,6 @@
-//! What a task definition refers to: the forms of `valueFrom`, of `environmentFiles` and of `credentialsParameter`.
+//! Resolves a task definition's references to secrets: `valueFrom`, `environmentFiles` and `credentialsParameter`.
 //!
-//! Errors are what the ECS agent says when it cannot start a task for them.
+//! The error messages are those that the ECS agent reports when such a reference prevents a task from starting.
 
 use crate::core::error::ApiError;
 use crate::secretsmanager::validate::{self, SUFFIX_LENGTH};
@@ -9,23 +9,23 @@ use crate::ssm::parameter::Parameter;
 use crate::ssm::validate::parameter;
 use crate::state::State;
 
-/// Below this path are the environment files that a definition names by the ARN of an object: bucket, then key.
+/// The path prefix of parameters that substitute for S3 environment files. The full parameter name is `/s3/BUCKET/KEY`.
 pub const FILES: &str = "/s3";
 
-/// Something sealed, and what to take out of it once it is open.
+/// The encrypted value that a reference resolves to, and the part to extract after decrypting it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// What the value is bound to.
+    /// The associated data that the value was encrypted with.
     pub seal: String,
-    /// The value, encrypted.
+    /// The ciphertext.
     pub sealed: Vec<u8>,
-    /// The member of the JSON document that it is, if only that is wanted.
+    /// The key to extract, if the value is a JSON object and the reference selects one of its fields.
     pub json_key: Option<String>,
-    /// What to say of it when it cannot be read.
+    /// The original reference, for error messages.
     pub reference: String,
 }
 
-/// What a reference names, whether or not it exists.
+/// The resource that a reference in a task definition names, whether or not it exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source<'a> {
     /// A secret, by name or ARN.
@@ -39,17 +39,17 @@ pub enum Source<'a> {
 // === impl Source ===
 
 impl<'a> Source<'a> {
-    /// Of a `valueFrom`.
+    /// Parses a `valueFrom` reference.
     pub fn of_value(value_from: &'a str) -> Self {
         if is_secret(value_from) { Self::of_credentials(value_from) } else { Self::Parameter(value_from) }
     }
 
-    /// Of a `credentialsParameter`.
+    /// Parses a `credentialsParameter` reference.
     pub fn of_credentials(reference: &str) -> Self {
         Self::Secret(parts(reference).0)
     }
 
-    /// Of an entry of `environmentFiles`.
+    /// Parses an entry of `environmentFiles`.
     pub fn of_file(reference: &'a str) -> Self {
         if is_object(reference) { Self::Object(reference) } else { Self::of_value(reference) }
     }
@@ -63,18 +63,19 @@ fn is_object(reference: &str) -> bool {
     reference.split(':').nth(2) == Some("s3")
 }
 
-/// What a `valueFrom` means: `NAME`, `arn:…:ssm:…:parameter/NAME`, or
+/// Resolves a `valueFrom` reference: `NAME`, `arn:…:ssm:…:parameter/NAME`, or
 /// `arn:…:secretsmanager:…:secret:NAME[:json-key[:version-stage[:version-id]]]`.
 pub fn resolve(value_from: &str, view: &State) -> Result<Value, String> {
     if is_secret(value_from) { of_secret(value_from, view) } else { of_parameter(value_from, view) }
 }
 
-/// What a `credentialsParameter` means: the name of a secret, or its ARN.
+/// Resolves a `credentialsParameter`, which is the name or ARN of a secret.
 pub fn resolve_credentials(reference: &str, view: &State) -> Result<Value, String> {
     of_secret(reference, view)
 }
 
-/// What an entry of `environmentFiles` means if no bucket has such an object. The ARN of an object then names a parameter.
+/// Resolves an entry of `environmentFiles` that is not an existing S3 object. An object ARN then refers to the
+/// parameter `/s3/BUCKET/KEY`.
 pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
     if !is_object(reference) {
         return resolve(reference, view);
@@ -132,15 +133,17 @@ fn find<'a>(
     validate::value(&request, view)
 }
 
-/// The ARN of the secret that somebody may mean whose definition was written for AWS, which gave its secret other last
-/// letters. Whether they are such letters or belong to the name of another secret, only people can tell.
+/// Returns the ARN of a secret whose name matches `arn` without its suffix, as a hint for an error message. A task
+/// definition written for AWS has the suffix that AWS generated. The secret is not used automatically, because the last
+/// letters could instead be part of another secret's name.
 fn namesake(arn: &str, view: &State) -> Option<String> {
     let (bare, suffix) = arn.rsplit_once('-').filter(|_| arn.starts_with("arn:"))?;
     let found = validate::find(bare, view).ok().filter(|_| suffix.len() == SUFFIX_LENGTH)?;
     Some(validate::arn(found, view.scope()))
 }
 
-/// The secret itself, and the three parts that may follow its ARN. Empty ones count as absent.
+/// Splits a reference into the secret's name or ARN, and the optional JSON key, version stage and version id. Empty
+/// parts count as absent.
 fn parts(reference: &str) -> (String, [Option<&str>; 3]) {
     if !reference.starts_with("arn:") {
         return (reference.to_owned(), [None; 3]);
@@ -162,7 +165,7 @@ mod tests {
     use crate::secretsmanager::CURRENT;
     use crate::secretsmanager::command::ChangeSecret;
 
-    /// A secret `app` whose value is one byte.
+    /// Returns the command that creates a secret `app` with a one-byte value.
     fn app(value: u8) -> Command {
         let version = SecretVersion {
             id: "1".to_owned(),

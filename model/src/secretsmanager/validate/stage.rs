@@ -1,4 +1,5 @@
-//! UpdateSecretVersionStage: which version is at a stage. Rotation ends with it, and so does going back.
+//! `UpdateSecretVersionStage`, which moves a staging label between versions. It is the last step of a rotation, and
+//! also rolls one back.
 
 use berth_proto::secretsmanager::v1 as pb;
 
@@ -10,10 +11,10 @@ use crate::secretsmanager::command::MoveSecretStage;
 use crate::state::State;
 use crate::validate::Decided;
 
-/// Source: Secrets Manager API, `SecretVersionStageType`.
+/// The maximum length of a staging label. Source: Secrets Manager API, `SecretVersionStageType`.
 const LENGTH: usize = 256;
 
-/// UpdateSecretVersionStage: the name of the secret.
+/// Validates an `UpdateSecretVersionStage` request. Returns the secret's name.
 pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> Decided<String> {
     let secret = usable(request.secret_id(), view)?;
     let stage = request.version_stage();
@@ -56,7 +57,8 @@ pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> De
     Ok((name, Some(Command::MoveSecretStage(Box::new(change)))))
 }
 
-/// Who moves a stage has to know where it is: of two who rotate at once, one is told.
+/// Checks that `RemoveFromVersionId` names the version that has the label, so that one of two concurrent rotations
+/// fails.
 fn check_holder(stage: &str, holder: Option<&str>, from: Option<&str>) -> Result<(), ApiError> {
     let text = match (holder, from) {
         (holder, from) if holder == from => return Ok(()),

@@ -12,7 +12,7 @@ use crate::secretsmanager::command::ChangeSecret;
 use crate::state::State;
 use crate::validate::Accepted;
 
-/// TagResource.
+/// Validates a `TagResource` request.
 pub fn add(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     let secret = usable(request.secret_id(), view)?;
     let tags = tag::update(&secret.tags, parse(&request.tags)?, &[], |count| {
@@ -22,7 +22,7 @@ pub fn add(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
 }
 
-/// UntagResource.
+/// Validates an `UntagResource` request.
 pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
     let secret = usable(request.secret_id(), view)?;
     let mut tags = secret.tags.clone();
@@ -30,12 +30,12 @@ pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> 
     Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
 }
 
-/// Tags of a request, by their keys.
+/// Validates a request's tags and converts them to a map.
 pub(super) fn parse(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
 }
 
-/// Tags as messages.
+/// Converts tags to API messages.
 pub fn render(tags: &BTreeMap<String, String>) -> Vec<pb::Tag> {
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };

@@ -1,4 +1,4 @@
-//! Secrets, rule by rule.
+//! Tests of request validation for secrets.
 
 use berth_proto::secretsmanager::v1 as pb;
 

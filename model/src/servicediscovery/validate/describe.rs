@@ -1,4 +1,4 @@
-//! Names for people: what each leads to, whose it is, and who meets there.
+//! `DescribeNames`: lists DNS names for users, with what each resolves to, the ECS services behind it and its clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::servicediscovery::view::connect;
 use crate::servicediscovery::view::dns::{Names, canonical, full_name, names_of, names_of_balancers};
 use crate::state::State;
 
-/// What the answers of resolvers do not say.
+/// The details of a DNS name that are not in its DNS records: its namespace, ECS services, clients and port.
 #[derive(Default)]
 struct About {
     namespace: String,
@@ -20,7 +20,7 @@ struct About {
     port: u32,
 }
 
-/// DescribeNames. Load balancers have theirs in `domain`.
+/// Returns the response to `DescribeNames`. `domain` is the DNS domain of load balancers.
 pub fn describe(
     request: &pb::DescribeNamesRequest,
     view: &State,
@@ -53,7 +53,8 @@ pub fn describe(
     Ok(pb::DescribeNamesResponse { names })
 }
 
-/// Which services are behind each load balancer. The name of a service behind a gateway leads to that one alone.
+/// Returns the ECS services behind each load balancer DNS name. The host name of a gateway route maps only to that
+/// route's service.
 fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
     let routes = view.gateways().routes().map(|(key, route)| (canonical(&route.host), key.to_string()));
     let routes: BTreeMap<String, String> = routes.collect();
@@ -71,7 +72,7 @@ fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
     named.collect()
 }
 
-/// By the names as they are told.
+/// Returns the details of all Service Connect and Cloud Map names, by canonical DNS name.
 fn about(view: &State) -> BTreeMap<String, About> {
     let (tables, mut all) = (view.discovery(), BTreeMap::<String, About>::new());
     let clients = |namespace: &str, but: &ServiceKey| {

@@ -1,10 +1,10 @@
-//! Filters of lists.
+//! The filters of Cloud Map's list operations.
 
 use super::invalid;
 use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 
-/// A filter that makes sense.
+/// A validated filter of a list request.
 #[derive(Debug)]
 pub(super) struct Filter<'a> {
     name: &'a str,
@@ -23,7 +23,7 @@ enum Condition {
 // === impl Filter ===
 
 impl<'a> Filter<'a> {
-    /// Reads one that may be about these.
+    /// Parses a filter, whose name must be in `known`.
     pub(super) fn new(
         (name, condition, values): (&'a str, &str, &'a [String]),
         known: &[&str],
@@ -59,7 +59,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Times are seconds since 1970, with whatever comes after a point.
+    /// Whether `at` matches the filter. Its values are Unix times in seconds, and any fraction is ignored.
     pub(super) fn matches_time(&self, at: Timestamp) -> bool {
         let seconds = |value: &String| value.split('.').next().and_then(|digits| digits.parse::<i64>().ok());
         let values: Vec<i64> = self.values.iter().filter_map(seconds).collect();

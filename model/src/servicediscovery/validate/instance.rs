@@ -1,4 +1,4 @@
-//! Who is found under a name, and who registers there by hand.
+//! Validates requests that register and discover the instances of a Cloud Map service.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,16 @@ use crate::servicediscovery::{Change, Instance, Name};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, unsupported};
 
-/// Source: Cloud Map API, `InstanceId`, `AttrKey` and `AttrValue`.
+/// The maximum lengths of an instance id and of attribute keys and values. Source: Cloud Map API, `InstanceId`,
+/// `AttrKey` and `AttrValue`.
 const ID_LENGTH: usize = 64;
 const KEY_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
-/// Instances that one DiscoverInstances gives. Source: Cloud Map API.
+/// The default and maximum number of instances that `DiscoverInstances` returns. Source: Cloud Map API.
 const DISCOVERED: i32 = 100;
 const MOST_DISCOVERED: i32 = 1_000;
 
-/// RegisterInstance: the id of what was done.
+/// Validates a `RegisterInstance` request. Returns the operation id.
 pub fn register(
     request: &pb::RegisterInstanceRequest,
     view: &State,
@@ -57,7 +58,7 @@ pub fn register(
     Ok((done.id.clone(), command(Change::PutInstance { name, id, instance }, Some(done))))
 }
 
-/// DeregisterInstance: the id of what was done.
+/// Validates a `DeregisterInstance` request. Returns the operation id.
 pub fn deregister(
     request: &pb::DeregisterInstanceRequest,
     view: &State,
@@ -71,7 +72,7 @@ pub fn deregister(
     Ok((done.id.clone(), command(Change::DeleteInstance { name, id }, Some(done))))
 }
 
-/// UpdateInstanceCustomHealthStatus.
+/// Validates an `UpdateInstanceCustomHealthStatus` request.
 pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &State) -> Decided<()> {
     let name = find(request.service_id(), view)?;
     if !name.is_checked {
@@ -92,7 +93,7 @@ pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &
     Ok(((), Some(command(Change::PutInstance { name, id, instance }, None))))
 }
 
-/// GetInstance.
+/// Returns the response to `GetInstance`.
 pub fn get(request: &pb::GetInstanceRequest, view: &State) -> Result<pb::GetInstanceResponse, ApiError> {
     let name = find(request.service_id(), view)?;
     let found = instances::of(view, name);
@@ -111,7 +112,7 @@ pub fn get(request: &pb::GetInstanceRequest, view: &State) -> Result<pb::GetInst
     })
 }
 
-/// ListInstances.
+/// Returns a page of instances for a `ListInstances` request.
 pub fn list(request: &pb::ListInstancesRequest, view: &State) -> Result<Page<pb::InstanceSummary>, ApiError> {
     let name = find(request.service_id(), view)?;
     let paging = (request.next_token.as_deref(), request.max_results);
@@ -124,7 +125,7 @@ pub fn list(request: &pb::ListInstancesRequest, view: &State) -> Result<Page<pb:
     Ok(Page { items: page.items.iter().map(summary).collect(), next_token: page.next_token })
 }
 
-/// GetInstancesHealthStatus.
+/// Returns the response to `GetInstancesHealthStatus`.
 pub fn health(
     request: &pb::GetInstancesHealthStatusRequest,
     view: &State,
@@ -141,7 +142,7 @@ pub fn health(
     Ok(pb::GetInstancesHealthStatusResponse { status: status.collect(), next_token: page.next_token })
 }
 
-/// DiscoverInstances.
+/// Returns the response to `DiscoverInstances`.
 pub fn discover(
     request: &pb::DiscoverInstancesRequest,
     view: &State,
@@ -156,7 +157,7 @@ pub fn discover(
     };
     let mut found: Vec<_> =
         found.filter(|(attributes, _)| has(attributes, &request.query_parameters)).collect();
-    // These count where somebody has them.
+    // `OptionalParameters` filter the result only if at least one instance matches them.
     if found.iter().any(|(attributes, _)| has(attributes, &request.optional_parameters)) {
         found.retain(|(attributes, _)| has(attributes, &request.optional_parameters));
     }
@@ -183,13 +184,14 @@ pub fn discover(
     })
 }
 
-/// DiscoverInstancesRevision.
+/// Returns the revision for a `DiscoverInstancesRevision` request: the time at which the service's instances last
+/// changed.
 pub fn revision(request: &pb::DiscoverInstancesRevisionRequest, view: &State) -> Result<i64, ApiError> {
     let name = by_names(request.namespace_name(), request.service_name(), view)?;
     Ok(instances::changed_at(view, name).unix_ms())
 }
 
-/// The service with this name in a namespace with that name.
+/// Looks up a Cloud Map service by its namespace's name and its own name.
 pub fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a Name, ApiError> {
     let tables = view.discovery();
     let mut alike = tables.namespaces().filter(|known| known.name == namespace).peekable();
@@ -201,7 +203,8 @@ pub fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a 
     found.ok_or_else(|| ApiError::new(Exception::DiscoveryNameNotFound, format!("Service not found: {name}")))
 }
 
-/// Where nobody checks, nobody knows.
+/// Returns an instance's health status as the API spells it. A manually registered instance of a service without a
+/// health check is `UNKNOWN`.
 fn word(name: &Name, found: &Found<'_>) -> &'static str {
     match found.is_ill {
         true => "UNHEALTHY",

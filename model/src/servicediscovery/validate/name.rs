@@ -1,4 +1,4 @@
-//! What Cloud Map calls services: the names in a namespace.
+//! Validates requests for Cloud Map services, which are the names in a namespace.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,14 @@ use crate::servicediscovery::{Change, Name, Records, name_in_use, next_of};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, unsupported};
 
-/// Source: Cloud Map API, `RecordType`.
+/// The valid DNS record types. Source: Cloud Map API, `RecordType`.
 const TYPES: [&str; 4] = ["A", "AAAA", "CNAME", "SRV"];
-/// Source: Cloud Map API, `ServiceAttributesMap`.
+/// The maximum lengths of an attribute's key and value. Source: Cloud Map API, `ServiceAttributesMap`.
 const KEY_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
 
-/// CreateService: its id. The same call again gives the same one.
+/// Validates a `CreateService` request. Returns the service's id. A retry with the same `CreatorRequestId` returns the
+/// same id.
 pub fn create(
     request: &pb::CreateServiceRequest,
     view: &State,
@@ -80,7 +81,7 @@ pub fn create(
     Ok((name.id.clone(), Some(command(Change::PutName(Box::new(name)), None))))
 }
 
-/// UpdateService: the id of what was done.
+/// Validates an `UpdateService` request. Returns the operation id.
 pub fn update(
     request: &pb::UpdateServiceRequest,
     view: &State,
@@ -108,7 +109,7 @@ pub fn update(
     Ok((done.id.clone(), command(Change::PutName(Box::new(next)), Some(done))))
 }
 
-/// DeleteService.
+/// Validates a `DeleteService` request.
 pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<()> {
     let name = find(request.id(), view)?;
     if let Some(owner) = &name.owner {
@@ -121,7 +122,7 @@ pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<()> 
     Ok(((), command(Change::DeleteName(name.id.clone()), None)))
 }
 
-/// GetService.
+/// Returns the Cloud Map service for a `GetService` request.
 pub fn get(reference: &str, view: &State) -> Result<pb::Service, ApiError> {
     let name = find(reference, view)?;
     let summary = summary(name, view);
@@ -143,7 +144,7 @@ pub fn get(reference: &str, view: &State) -> Result<pb::Service, ApiError> {
     })
 }
 
-/// ListServices.
+/// Returns a page of Cloud Map services for a `ListServices` request.
 pub fn list(request: &pb::ListServicesRequest, view: &State) -> Result<Page<pb::ServiceSummary>, ApiError> {
     let filters = request.filters.iter().map(|given| {
         Filter::new((given.name(), given.condition(), &given.values), &["NAMESPACE_ID", "RESOURCE_OWNER"])
@@ -162,7 +163,7 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> Result<Page<pb::
     cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
 }
 
-/// GetServiceAttributes.
+/// Returns the attributes for a `GetServiceAttributes` request.
 pub fn attributes(
     request: &pb::GetServiceAttributesRequest,
     view: &State,
@@ -175,7 +176,7 @@ pub fn attributes(
     })
 }
 
-/// UpdateServiceAttributes.
+/// Validates an `UpdateServiceAttributes` request.
 pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State) -> Accepted<()> {
     let mut next = next_of(find(request.service_id(), view)?);
     for (key, value) in &request.attributes {
@@ -195,14 +196,14 @@ pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State
     Ok(((), command(Change::PutName(Box::new(next)), None)))
 }
 
-/// DeleteServiceAttributes.
+/// Validates a `DeleteServiceAttributes` request.
 pub fn delete_attributes(request: &pb::DeleteServiceAttributesRequest, view: &State) -> Accepted<()> {
     let mut next = next_of(find(request.service_id(), view)?);
     next.attributes.retain(|key, _| !request.attributes.contains(key));
     Ok(((), command(Change::PutName(Box::new(next)), None)))
 }
 
-/// The name of an id or an ARN.
+/// Looks up a Cloud Map service by id or ARN.
 pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Name, ApiError> {
     let id = id_of("service", reference)?;
     let found = view.discovery().name(id);
@@ -212,7 +213,7 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Name, ApiError> 
     })
 }
 
-/// Source: Cloud Map API, `CreateService.Name`.
+/// Checks the name of a Cloud Map service. Source: Cloud Map API, `CreateService.Name`.
 fn check_name(name: &str) -> Result<(), ApiError> {
     if name == "." || name.len() <= 127 && !name.ends_with('.') && is_domain(name) {
         return Ok(());

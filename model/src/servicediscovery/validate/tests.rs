@@ -1,4 +1,4 @@
-//! Names of services, and who is found there.
+//! Tests of Cloud Map namespaces, services and instance discovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ fn namespace(kind: Kind, name: &str) -> NewNamespace<'_> {
     NewNamespace { kind, name, request_id: "", description: "", tags: &[], properties: None }
 }
 
-/// A namespace `prod` with the name `api`. Gives the id of the name.
+/// Creates a namespace `prod` with the Cloud Map service `api`, and returns the service's id.
 fn api(world: &mut World, records: &[&str]) -> String {
     make(world, |state, admission| names::create(&namespace(Kind::Private, "prod"), state, admission));
     let id = world.state.discovery().namespaces().next().expect("made").id.clone();
@@ -45,7 +45,7 @@ fn api(world: &mut World, records: &[&str]) -> String {
     make(world, |state, admission| name::create(&request, state, admission))
 }
 
-/// A service `web` that is found as `api.prod`.
+/// Creates an ECS service `web` whose tasks are registered under `api.prod`.
 fn registered(world: &mut World, registry: Json) -> Result<ServiceKey, crate::core::error::ApiError> {
     let arn = world.state.discovery().names().next().expect("made").arn(world.state.scope());
     let request = json!({
@@ -68,7 +68,7 @@ fn vpc(world: &mut World) {
     }));
 }
 
-/// A running task of the service, at 10.0.0.7.
+/// Starts a task of the ECS service and reports it as running at 10.0.0.7.
 fn running(world: &mut World) -> (TaskId, InstanceId) {
     let host = world.instance("default");
     let service = Arc::clone(world.state.services().next().expect("made"));

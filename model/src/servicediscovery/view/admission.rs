@@ -1,7 +1,8 @@
-//! Which tasks of one host may call a Service Connect port.
+//! Determines which tasks on a host may connect to a Service Connect port.
 //!
-//! Only the tasks of its own host reach a proxy's Service Connect listeners. So the security groups are reduced to a [`Policy`] for each
-//! port and to the [`Clients`] of each host, and a task that starts changes the listeners of one proxy.
+//! A proxy's Service Connect listeners are reachable only from the tasks on its own host. So the security groups are
+//! reduced to a [`Policy`] for each port and to the [`Clients`] of each host, and starting a task changes the listeners
+//! of only one proxy.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,40 +20,41 @@ use crate::ecs::task::Task;
 use crate::elbv2::view::table::Reach;
 use crate::state::State;
 
-/// Renders the ports of one view.
+/// Builds the proxy listeners and access policies of the Service Connect ports in one view.
 pub(crate) struct Ports<'a> {
     view: &'a State,
-    /// The view without tasks, in which rules stand only for their literal CIDR blocks.
+    /// A copy of the view without tasks, so that security group rules expand only to their literal CIDR blocks.
     bare: State,
     /// The security groups that restrict egress.
     strict: Vec<&'a SecurityGroup>,
 }
 
-/// The rules of one port that refer to tasks.
+/// The security group rules of one Service Connect port that select tasks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Policy {
-    /// Whether it admits no one but the tasks that `groups` and `blocks` select.
+    /// Whether the port admits only the tasks that `groups` and `blocks` select.
     is_closed: bool,
     /// Tasks in these security groups are admitted.
     groups: BTreeSet<String>,
-    /// So are tasks in the subnets of this VPC that one of the blocks contains.
+    /// Tasks are also admitted if their subnet is in this VPC and inside one of `blocks`.
     vpc_id: String,
     blocks: Vec<Block>,
-    /// The security groups that restrict egress, and allow it to this port.
+    /// The security groups that restrict egress but allow connections to this port.
     egress: BTreeSet<String>,
 }
 
-/// The tasks of one host that have an address.
+/// The IP addresses of the tasks on one host, indexed for access checks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clients {
     by_group: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// By VPC and the CIDR block of the subnet.
+    /// Task addresses, by VPC id and the CIDR block of their subnet.
     by_subnet: BTreeMap<(String, Block), BTreeSet<Ipv4Addr>>,
-    /// Those whose egress is restricted, with their security groups.
+    /// The addresses of tasks whose egress is restricted, with their security groups.
     restricted: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
-/// A kind of task. A policy treats a host like one without tasks, unless they have a kind in common.
+/// A category of client tasks. Unless a policy and a host's tasks have a category in common, the policy treats the host
+/// as if it had no tasks.
 #[derive(Hash, PartialEq, Eq)]
 pub(crate) enum Caller<'a> {
     InGroup(&'a str),
@@ -68,7 +70,8 @@ impl<'a> Ports<'a> {
         Self { view, bare, strict: view.security_groups().filter(|group| is_strict(group)).collect() }
     }
 
-    /// The listener of a port without the addresses of tasks, its groups without targets, and the rules for tasks.
+    /// Returns a port's listener without task addresses, its target groups without targets, and its access policy for
+    /// tasks.
     pub(crate) fn render(
         &self,
         endpoint: &Endpoint<'_>,
@@ -103,12 +106,13 @@ impl<'a> Ports<'a> {
 // === impl Policy ===
 
 impl Policy {
-    /// Whether anybody on a host may call the port.
+    /// Whether any client on a host may connect to the port.
     pub(crate) fn has_callers(&self, clients: &Clients) -> bool {
         !self.is_closed || self.admitted(clients).next().is_some()
     }
 
-    /// What a host's listener has in addition to the common one. `None` if nothing.
+    /// Returns the allowed and blocked task addresses that a host adds to the port's shared listener, or `None` if
+    /// there are none.
     pub(crate) fn additions(&self, clients: &Clients) -> Option<wire::Listener> {
         let admitted: BTreeSet<&Ipv4Addr> = self.admitted(clients).collect();
         let may = |groups: &[String]| groups.iter().any(|group| self.egress.contains(group));
@@ -120,12 +124,12 @@ impl Policy {
         has_any.then(|| wire::Listener { sources, barred, ..wire::Listener::default() })
     }
 
-    /// Whether the results may differ between two states of a host.
+    /// Whether this policy may give different results for two versions of a host's clients.
     pub(crate) fn distinguishes(&self, one: &Clients, other: &Clients) -> bool {
         one.restricted != other.restricted || !self.admitted(one).eq(self.admitted(other))
     }
 
-    /// The kinds of tasks that it admits or bars.
+    /// Returns the categories of tasks that the policy admits or blocks.
     pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
         let in_vpc = (!self.blocks.is_empty()).then_some(Caller::InVpc(&self.vpc_id));
         self.groups.iter().map(|id| Caller::InGroup(id)).chain(in_vpc).chain([Caller::WithRestrictedEgress])
@@ -163,7 +167,7 @@ impl Clients {
         clients
     }
 
-    /// The kinds of its tasks.
+    /// Returns the categories of the host's tasks.
     pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
         let in_vpcs = self.by_subnet.keys().map(|(id, _)| Caller::InVpc(id));
         let restricted = (!self.restricted.is_empty()).then_some(Caller::WithRestrictedEgress);

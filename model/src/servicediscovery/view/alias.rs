@@ -18,17 +18,17 @@ use crate::elbv2::Standing;
 use crate::servicediscovery::Name;
 use crate::state::State;
 
-/// The aliases in a Service Connect configuration.
+/// Returns the network aliases in a Service Connect configuration, or an empty slice if it is disabled.
 pub fn of(connect: Option<&ecs::ServiceConnectConfiguration>) -> &[ecs::NetworkAliases] {
     connect.filter(|connect| connect.enabled()).map_or(&[], |connect| &connect.network_aliases)
 }
 
-/// The Cloud Map service that reserves the virtual IP address of a service.
+/// Returns the name of the Cloud Map service that reserves an ECS service's virtual IP.
 pub fn holder(key: &ServiceKey) -> String {
     format!("{}._vip", key.name)
 }
 
-/// Applies an update from a controller to the networks that an agent knows.
+/// Applies an update from a controller to an agent's list of alias networks.
 pub fn merge(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names) {
     known.retain(|old| {
         let is_replaced = update.is_whole || update.networks.iter().any(|new| new.group_id == old.group_id);
@@ -37,7 +37,7 @@ pub fn merge(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names) {
     known.extend(update.networks.iter().cloned());
 }
 
-/// Every security group in which a service has aliases, by id.
+/// Returns the alias network of every security group in which a service has aliases, by group id.
 pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     let mut networks: BTreeMap<String, wire::AliasNetwork> = BTreeMap::new();
     for (service, name) in services(view) {
@@ -51,12 +51,12 @@ pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     networks
 }
 
-/// The network of a group, without services and members.
+/// Returns an empty alias network for a security group, without services or member tasks.
 pub(super) fn network(group: &SecurityGroup) -> wire::AliasNetwork {
     wire::AliasNetwork { group_id: group.id.clone(), group_name: group.name.clone(), ..Default::default() }
 }
 
-/// A service as each of its networks lists it.
+/// Returns a service's entry for each security group in which it has aliases.
 pub(super) fn entries<'a>(
     view: &'a State,
     service: &Service,
@@ -79,7 +79,8 @@ pub(super) fn entries<'a>(
     service.aliases().iter().filter_map(in_group).collect()
 }
 
-/// `ALIAS.NAMESPACE` with task addresses, for clients outside the networks and for agents that do not know virtual IP addresses.
+/// Returns the DNS names `ALIAS.NAMESPACE`, which resolve to task addresses. They serve clients outside the alias
+/// networks, and agents that do not support virtual IPs.
 pub(super) fn qualified_names(view: &State, service: &Service, name: &Name) -> Vec<wire::Name> {
     let instance = |task: &Task| {
         Some(wire::NamedInstance { id: task.id.to_string(), address: address(task)?, ..Default::default() })
@@ -95,7 +96,8 @@ pub(super) fn qualified_names(view: &State, service: &Service, name: &Name) -> V
     service.aliases().iter().flat_map(|aliases| &aliases.names).map(qualified).collect()
 }
 
-/// The port that must accept connections before a task is RUNNING: its only port, when nothing else checks the task.
+/// Returns the port that must accept connections before a task with aliases counts as RUNNING: its only port, provided
+/// that it has no health check and no load balancer.
 pub(super) fn awaited_port(view: &State, task: &Task) -> Option<u32> {
     let service = view.service(&task.service()?)?;
     let definition = view.task_definition(&task.definition)?;
@@ -111,7 +113,7 @@ pub(super) fn awaited_port(view: &State, task: &Task) -> Option<u32> {
 // === impl Service ===
 
 impl Service {
-    /// Whether it is reached by network aliases, as Compose services are.
+    /// Whether the service has network aliases, as Compose services do.
     pub fn has_aliases(&self) -> bool {
         !self.aliases().is_empty()
     }
@@ -125,7 +127,7 @@ pub(super) fn services(view: &State) -> impl Iterator<Item = (&Service, &Name)> 
     view.discovery().names().filter_map(|name| Some((service_of(view, name)?, name)))
 }
 
-/// The service whose virtual IP address a Cloud Map service reserves, if any.
+/// Returns the ECS service whose virtual IP this Cloud Map service reserves, if any.
 pub(super) fn service_of<'a>(view: &'a State, name: &Name) -> Option<&'a Service> {
     let service: &Service = view.service(name.owner.as_ref()?)?;
     if service.status != ServiceStatus::Active || !service.has_aliases() || name.name != holder(&service.key)
@@ -155,14 +157,15 @@ fn address(task: &Task) -> Option<String> {
     task.observed.address.map(|address| address.to_string())
 }
 
-/// The tasks that get new connections: the readiest ones. A task that is still starting is reachable when there is no other, as in Docker.
+/// Returns the tasks that receive new connections: those in the best readiness state. As in Docker, a task that is
+/// still starting is reachable if there is no other.
 fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
     let rank = |task: &Task| {
         let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
         let is_ready = task.observed.last_status == TaskStatus::Running
             && (!is_checked || task.observed.health == Health::Healthy)
             && task.standing == Some(Standing::Healthy);
-        // Aliases move to a canary only when all other traffic has.
+        // Aliases switch to a new revision only after all other traffic has shifted to it.
         let is_live =
             service.division().is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
         (view.is_reachable(task), is_ready, task.desired == DesiredStatus::Running, is_live)

@@ -1,7 +1,8 @@
-//! Service Connect: ports of services that others reach by name, through the proxy of their own host.
+//! Service Connect: service ports that other tasks reach by name, through the proxy on their own host.
 //!
-//! Each has an address that stands for it on every host: whoever asks for its name gets that, and the proxy there takes what comes. So it
-//! makes no difference to a client on which hosts the tasks are, at which ports, or whether one of them was lost a moment ago.
+//! Each port has a virtual IP that is the same on every host. Its DNS name resolves to that address, and the local
+//! proxy accepts the connections. So a client is unaffected by the hosts and ports of the service's tasks, and by the
+//! recent loss of a task.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -22,45 +23,49 @@ use crate::elbv2::view::target::{Place, reach};
 use crate::servicediscovery::{Name, Tables};
 use crate::state::State;
 
-/// Addresses that stand for names: link-local, as that of the tasks' endpoint, and used by nobody else.
+/// The range of Service Connect virtual IPs. It is link-local, like the address of the task endpoint, and otherwise
+/// unused.
 pub const RANGE: Block = Block::around(Ipv4Addr::new(169, 254, 176, 0), 20);
 
-/// Where tasks reach what the proxy of their host serves at all of its addresses. No name of a port gets it, as it is the first of the range.
+/// The address at which tasks reach the listeners that their host's proxy serves on all its addresses. It is the first
+/// address of `RANGE`, so it is never assigned to a Service Connect port.
 pub const PROXY: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 0);
 
-/// The port at which proxies take what others bring to the tasks of their host, over TLS.
+/// The port on which a proxy accepts mTLS tunnels from other proxies to the tasks on its host.
 pub(crate) const PASSAGE_PORT: u16 = 7_413;
 
-/// How long a request may take, and how long a connection may be silent, in seconds. Source: ECS API, `TimeoutConfiguration`.
+/// The default request timeout and idle timeouts, in seconds. Source: ECS API, `TimeoutConfiguration`.
 const REQUEST_S: u32 = 15;
 const IDLE_HTTP_S: u32 = 300;
 const IDLE_TCP_S: u32 = 3_600;
-/// Where a timeout is switched off: longer than anything lasts.
+/// The value used for a disabled timeout: one year.
 const NEVER_S: u32 = 365 * 24 * 3_600;
 
-/// How a request is a test where nothing is said. Source: ECS API, `ServiceConnectTestTrafficRules`.
+/// The header that marks a request as test traffic, unless the service configures another. Source: ECS API,
+/// `ServiceConnectTestTrafficRules`.
 pub const TEST_HEADER: &str = "x-amzn-ecs-blue-green-test";
 
-/// Groups that nobody made are called so.
+/// The id prefix of the implicit security groups that let proxies reach a task's port.
 const PORT_GROUP: &str = "sg-connect";
-/// The prefix of those for UDP ports.
+/// The id prefix of the implicit security groups for UDP ports.
 pub(crate) const UDP_PORT_GROUP: &str = "sg-connectudp";
 
-/// With more than this many of a hundred found to be ill, it is rather the finding that is wrong.
+/// If fewer than this percentage of targets are healthy, the health detection is assumed to be wrong, and all targets
+/// get requests.
 const LEAST_HEALTHY_PERCENT: u32 = 50;
 
-/// A port that others reach by name.
+/// A Service Connect port of an ECS service.
 #[derive(Clone, Copy, Debug)]
 pub struct Endpoint<'a> {
-    /// Whose it is.
+    /// The ECS service that exposes the port.
     pub service: &'a Service,
-    /// How it was asked for.
+    /// The port's entry in the service's Service Connect configuration.
     pub given: &'a ecs::ServiceConnectService,
-    /// Its name, with the address that stands for it.
+    /// The port's Cloud Map service, which holds its virtual IP.
     pub name: &'a Name,
 }
 
-/// The port of a container that has a name in its definition.
+/// Looks up a port mapping by name in a task definition, and returns it with its container's name.
 pub fn port<'a>(definition: &'a TaskDefinition, name: &str) -> Option<(&'a str, &'a ecs::PortMapping)> {
     let containers = definition.definition.container_definitions.iter();
     let mut ports = containers
@@ -68,25 +73,27 @@ pub fn port<'a>(definition: &'a TaskDefinition, name: &str) -> Option<(&'a str, 
     ports.find(|(_, mapping)| mapping.name() == name)
 }
 
-/// Where the tasks of a service are reached by name, in a table of proxies.
+/// Returns the name of a Service Connect port's target group in the proxies' routing table.
 fn group(service: &ServiceKey, discovery_name: &str) -> String {
     format!("connect/{}/{}/{discovery_name}", service.cluster, service.name)
 }
 
-/// Where those of a revision are that does not have all of the traffic yet. No name of a port has this sign.
+/// Returns the name of the target group for a new revision that does not have all traffic yet. It cannot collide,
+/// because discovery names cannot contain `@`.
 fn next_group(group: &str) -> String {
     format!("{group}@next")
 }
 
-/// The name that a port is found by.
+/// Returns a port's discovery name, which defaults to its port name.
 pub fn discovery_name(given: &ecs::ServiceConnectService) -> &str {
     Some(given.discovery_name()).filter(|name| !name.is_empty()).unwrap_or_else(|| given.port_name())
 }
 
-/// An address that stands for nothing yet; nothing when all do.
+/// Returns an unused virtual IP, or `None` if the range is exhausted.
 pub fn free_address(tables: &Tables, seed: &str) -> Option<Ipv4Addr> {
     let used: BTreeSet<Ipv4Addr> = tables.names().filter_map(|name| name.endpoint).collect();
-    // Where the search begins follows from the name: who asks for one that was deleted and made again gets the same.
+    // The search starts at a hash of the name, so that a name which is deleted and recreated normally gets the same
+    // address.
     let count = usize::try_from(RANGE.len()).unwrap_or(1);
     let begin = usize::try_from(fnv128(seed.as_bytes()) % u128::from(RANGE.len())).unwrap_or(0);
     RANGE
@@ -97,17 +104,17 @@ pub fn free_address(tables: &Tables, seed: &str) -> Option<Ipv4Addr> {
         .find(|address| !used.contains(address))
 }
 
-/// Every port that is reached by name.
+/// Returns all Service Connect ports in the region.
 pub fn endpoints(view: &State) -> impl Iterator<Item = Endpoint<'_>> {
     view.discovery().names().filter_map(|name| endpoint(view, name))
 }
 
-/// The ports of one service that are reached by name.
+/// Returns the Service Connect ports of one ECS service.
 pub fn endpoints_of<'a>(view: &'a State, key: &ServiceKey) -> impl Iterator<Item = Endpoint<'a>> + use<'a> {
     view.names_of_service(key).filter_map(|name| endpoint(view, name))
 }
 
-/// The port that a Cloud Map service stands for, if any.
+/// Returns the Service Connect port that a Cloud Map service represents, if any.
 pub fn endpoint<'a>(view: &'a State, name: &'a Name) -> Option<Endpoint<'a>> {
     let service = view.service(name.owner.as_ref()?).map(AsRef::as_ref)?;
     let service = Some(service).filter(|service| service.status == ServiceStatus::Active)?;
@@ -115,13 +122,13 @@ pub fn endpoint<'a>(view: &'a State, name: &'a Name) -> Option<Endpoint<'a>> {
     Some(Endpoint { service, given, name })
 }
 
-/// What a service lets others reach, if it takes part.
+/// Returns the Service Connect ports in a service's spec, or an empty slice if Service Connect is disabled.
 fn connected(spec: &ecs::Service) -> &[ecs::ServiceConnectService] {
     let configuration = spec.service_connect_configuration.as_ref().filter(|it| it.enabled());
     configuration.map(|configuration| configuration.services.as_slice()).unwrap_or_default()
 }
 
-/// Where the ports of a task are that others reach by name.
+/// Returns the target group and address of each Service Connect port of a task.
 pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
     let Some(definition) = view.task_definition(&task.definition) else { return Vec::new() };
     let is_next = service.division().is_some_and(|division| task.deployment() == Some(division.next));
@@ -135,7 +142,7 @@ pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
     service.connected_of(task).iter().filter_map(place).collect()
 }
 
-/// The names by which a service is reached, as they are shown.
+/// Returns a service's `serviceConnectResources` for API responses.
 pub fn resources(view: &State, service: &Service) -> Vec<ecs::ServiceConnectServiceResource> {
     let own = endpoints_of(view, &service.key);
     let resource = |endpoint: Endpoint<'_>| ecs::ServiceConnectServiceResource {
@@ -145,13 +152,13 @@ pub fn resources(view: &State, service: &Service) -> Vec<ecs::ServiceConnectServ
     own.map(resource).collect()
 }
 
-/// How a deployment of a service takes part.
+/// Returns the Service Connect configuration of one deployment of a service, for API responses.
 pub fn shown(service: &Service, deployment: DeploymentId) -> Option<ecs::ServiceConnectConfiguration> {
     let revision = service.records.revisions.get(&deployment);
     revision.map_or(&service.spec, |revision| &revision.spec).service_connect_configuration.clone()
 }
 
-/// What proxies serve of it: the ports, and the groups behind them but for their targets.
+/// Returns the proxy listeners of all Service Connect ports, and their target groups without targets.
 pub fn listeners(view: &State) -> (Vec<wire::Listener>, Vec<wire::TargetGroup>) {
     let outward = Outward::of(view);
     let (listeners, groups): (Vec<_>, Vec<_>) =
@@ -159,7 +166,7 @@ pub fn listeners(view: &State) -> (Vec<wire::Listener>, Vec<wire::TargetGroup>) 
     (listeners, groups.into_iter().flatten().collect())
 }
 
-/// The port by which proxies reach each other, where any of these groups is reached so.
+/// Returns the listener for mTLS tunnels between proxies, if any of the target groups requires TLS.
 pub fn passage(groups: &[wire::TargetGroup]) -> Option<wire::Listener> {
     let is_needed = groups.iter().any(|group| group.is_secure);
     is_needed.then(|| wire::Listener {
@@ -169,7 +176,7 @@ pub fn passage(groups: &[wire::TargetGroup]) -> Option<wire::Listener> {
     })
 }
 
-/// The rule by which tests find a revision that nobody else does.
+/// Builds the listener rule that routes test traffic to the new revision's target group.
 fn test_rule(given: &ecs::ServiceConnectService, group: &str) -> wire::Rule {
     let mut rules = given.client_aliases.iter().filter_map(|alias| alias.test_traffic_rules.as_ref());
     let header = rules.find_map(|rules| rules.header.as_ref());
@@ -194,7 +201,7 @@ fn forward(shares: Vec<wire::Share>) -> wire::rule::Action {
 // === impl Endpoint ===
 
 impl Endpoint<'_> {
-    /// What other tasks ask for, and the port that they connect to.
+    /// Returns the DNS name and port that clients use to connect to this endpoint.
     pub fn alias(&self, view: &State) -> Option<(String, u16)> {
         let alias = self.given.client_aliases.first();
         let given = alias.and_then(|alias| alias.port);
@@ -208,17 +215,17 @@ impl Endpoint<'_> {
         Some((name.map_or_else(|| format!("{}.{namespace}", self.name.name), str::to_owned), port))
     }
 
-    /// Whether nothing of it may be in the clear between hosts.
+    /// Whether the port's traffic must be encrypted between hosts.
     pub fn is_secure(&self) -> bool {
         self.given.tls.is_some()
     }
 
-    /// What its tasks are called together in a table of proxies.
+    /// Returns the name of the port's target group in the proxies' routing table.
     pub fn group(&self) -> String {
         group(&self.service.key, &self.name.name)
     }
 
-    /// Whether proxies divide its requests, and not its connections.
+    /// Whether the port has an `appProtocol`, so that proxies balance its requests instead of its TCP connections.
     pub fn speaks_http(&self, view: &State) -> bool {
         let definition = view.task_definition(&self.service.task_definition);
         let mapping = definition.and_then(|definition| port(definition, self.given.port_name()));
@@ -286,7 +293,7 @@ impl Endpoint<'_> {
         let group = |arn| wire::TargetGroup {
             arn,
             protocol: protocol.into(),
-            // Nobody is asked how it is; connections are opened in its protocol.
+            // Targets are not actively probed. The health check only sets the protocol in which connections are opened.
             health_check: Some(wire::HealthCheck {
                 protocol: protocol.into(),
                 ..wire::HealthCheck::default()
@@ -300,7 +307,8 @@ impl Endpoint<'_> {
         Some((listener, arns.into_iter().map(group).collect()))
     }
 
-    /// Who may connect, where security groups of the tasks say so: what comes through a proxy passes no other rules.
+    /// Returns the sources that the service's security groups allow to connect, or `None` if access is unrestricted.
+    /// The proxy must enforce this, because proxied traffic passes no other security group rules.
     fn sources(&self, view: &State, mapping: &ecs::PortMapping) -> Option<Vec<String>> {
         let network = self.service.spec.network_configuration.as_ref();
         let groups = crate::ec2::view::network::groups(view, network?.awsvpc_configuration.as_ref()?);
@@ -312,20 +320,20 @@ impl Endpoint<'_> {
 // === impl Service ===
 
 impl Service {
-    /// The ports of a task that others reach by name, as its revision says.
+    /// Returns the Service Connect ports of a task, according to the task's service revision.
     pub fn connected_of(&self, task: &Task) -> &[ecs::ServiceConnectService] {
         let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
         connected(revision.map_or(&self.spec, |revision| &revision.spec))
     }
 
-    /// Whether others reach any of its tasks by name.
+    /// Whether the service, or any revision that it still deploys, exposes a Service Connect port.
     pub fn is_connected(&self) -> bool {
         let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
         let mut specs = revisions.map(|revision| &revision.spec).chain([&self.spec]);
         specs.any(|spec| !connected(spec).is_empty())
     }
 
-    /// The namespace in which it takes part, as it was given.
+    /// Returns the namespace in the service's Service Connect configuration, or `None` if Service Connect is disabled.
     pub fn namespace(&self) -> Option<&str> {
         let configuration = self.spec.service_connect_configuration.as_ref().filter(|it| it.enabled());
         configuration.map(ecs::ServiceConnectConfiguration::namespace)
@@ -335,7 +343,8 @@ impl Service {
 // === impl State ===
 
 impl State {
-    /// The domain in which a task looks first for names without one: that of the namespace of its service, or of its cluster.
+    /// Returns a task's DNS search domain: the name of its service's Service Connect namespace, or else of its
+    /// cluster's default namespace.
     pub fn search_domain(&self, task: &Task) -> Option<&str> {
         let service = task.service().and_then(|key| self.service(&key));
         let cluster = || {
@@ -348,12 +357,14 @@ impl State {
     }
 }
 
-/// The group that lets proxies of other hosts in to a port, for tasks whose own groups let in only some: proxies ask whom these let in.
+/// Returns the id of the implicit security group that admits the proxies of other hosts to a task's port. A task with
+/// restrictive security groups needs it; the proxies then enforce those groups' rules themselves.
 pub fn security_group(port: u16) -> String {
     format!("{PORT_GROUP}{port}")
 }
 
-/// The groups that admit proxies to a task: for its Service Connect ports and, with network aliases, its published ports.
+/// Returns the implicit security groups that admit proxies to a task: for its Service Connect ports and, if it has
+/// network aliases, its published ports.
 pub fn proxy_groups(view: &State, task: &Task) -> BTreeSet<String> {
     let mut groups: BTreeSet<String> = ports(view, task).into_iter().map(security_group).collect();
     let service = task.service().and_then(|key| view.service(&key)).filter(|service| service.has_aliases());
@@ -370,12 +381,12 @@ pub fn proxy_groups(view: &State, task: &Task) -> BTreeSet<String> {
     groups
 }
 
-/// Whether a group is such.
+/// Whether `id` is one of the implicit security groups that admit proxies to a port.
 pub fn is_port_group(id: &str) -> bool {
     id.starts_with(PORT_GROUP)
 }
 
-/// The TCP ports of a task that others reach over proxies.
+/// Returns the container ports of a task that are exposed through Service Connect.
 pub fn ports(view: &State, task: &Task) -> BTreeSet<u16> {
     let service = task.service().and_then(|key| view.service(&key));
     let Some((service, definition)) = service.zip(view.task_definition(&task.definition)) else {
@@ -386,7 +397,7 @@ pub fn ports(view: &State, task: &Task) -> BTreeSet<u16> {
     all.filter_map(|port| u16::try_from(port).ok()).collect()
 }
 
-/// A place is none of a load balancer.
+/// Whether a target belongs to a Service Connect target group instead of a load balancer's.
 #[cfg(test)]
 pub(crate) fn is_of_names((group, _): &Place) -> bool {
     group.starts_with("connect/")

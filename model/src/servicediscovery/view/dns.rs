@@ -1,6 +1,7 @@
-//! What tasks are answered when they ask for a name: all names of a region, made anew from the state.
+//! Computes all DNS names that the tasks in a region can resolve, from scratch from the state.
 //!
-//! Agents get the same from [`super::follower`], which computes only what changed and is tested against this.
+//! Agents get the same data from [`super::follower`], which computes only what changed and is tested against this
+//! module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,10 +14,11 @@ use crate::elbv2::LoadBalancer;
 use crate::servicediscovery::{Name, Namespace};
 use crate::state::State;
 
-/// The longest that an answer may be remembered, whatever its name says: an instance that leaves is reached for as long.
+/// The cap on all DNS TTLs, regardless of the configured TTL. Clients may keep connecting to a removed instance for
+/// this long.
 pub const LONGEST_TTL: Duration = Duration::from_secs(5);
 
-/// All names of a region.
+/// All DNS names, zones and alias networks of a region.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Names {
     zones: Vec<wire::NameZone>,
@@ -28,27 +30,27 @@ pub struct Names {
 // === impl Names ===
 
 impl Names {
-    /// Those that there are now.
+    /// Computes the DNS names in a view, except the names of load balancers.
     pub fn of(view: &State) -> Self {
         let found = instances::all(view);
         let own = |name: &Name| registered(view, name, found.get(name.id.as_str())?);
         let aliases =
             alias::services(view).flat_map(|(service, name)| alias::qualified_names(view, service, name));
-        // Of two with the same name, the later one wins.
+        // If two entries have the same DNS name, the later one wins.
         let all = aliases.chain(view.discovery().names().filter_map(own));
         let mut names: BTreeMap<String, wire::Name> = all.map(|told| (told.name.clone(), told)).collect();
         names.extend(connected(view, &found));
         Self { zones: zones(view), names, balancers: BTreeMap::new(), networks: alias::networks(view) }
     }
 
-    /// With those of load balancers, which are in this domain.
+    /// Adds the DNS names of load balancers, which are under `domain`.
     pub fn with_balancers(mut self, view: &State, domain: &str) -> Self {
         self.balancers = balancers(view, domain);
         self.balancers.retain(|name, _| !self.names.contains_key(name));
         self
     }
 
-    /// Everything, for who knows nothing.
+    /// Returns a full snapshot of the names, for an agent that has no previous state.
     pub fn whole(&self) -> wire::Names {
         wire::Names {
             is_whole: true,
@@ -62,7 +64,7 @@ impl Names {
     }
 }
 
-/// The namespaces that resolvers know.
+/// Returns the DNS zones of the private and public namespaces.
 pub(super) fn zones(view: &State) -> Vec<wire::NameZone> {
     let zone = |namespace: &Namespace| wire::NameZone {
         domain: canonical(&namespace.name),
@@ -72,7 +74,7 @@ pub(super) fn zones(view: &State) -> Vec<wire::NameZone> {
     view.discovery().namespaces().filter(|namespace| namespace.kind.has_records()).map(zone).collect()
 }
 
-/// The DNS name of a Cloud Map service that has records.
+/// Builds the DNS entry of a Cloud Map service, or returns `None` if it has no DNS records.
 pub(super) fn registered(view: &State, name: &Name, found: &[Found<'_>]) -> Option<wire::Name> {
     let records = name.records.as_ref()?;
     let namespace = view.discovery().namespace(&name.namespace).filter(|it| it.kind.has_records())?;
@@ -85,7 +87,7 @@ pub(super) fn registered(view: &State, name: &Name, found: &[Found<'_>]) -> Opti
     })
 }
 
-/// One DNS name of a Service Connect endpoint.
+/// Builds the DNS entry for one name of a Service Connect endpoint.
 pub(super) fn of_endpoint(name: String, endpoint: &connect::Endpoint<'_>, found: &[Found<'_>]) -> wire::Name {
     wire::Name {
         name,
@@ -96,13 +98,14 @@ pub(super) fn of_endpoint(name: String, endpoint: &connect::Endpoint<'_>, found:
     }
 }
 
-/// The DNS names of load balancers.
+/// Returns the DNS entries of load balancers, by name.
 pub(super) fn balancers(view: &State, domain: &str) -> BTreeMap<String, wire::Name> {
     let all = names_of_balancers(view, domain);
     all.filter_map(|(name, balancer)| Some((name.clone(), balanced(name, balancer)?))).collect()
 }
 
-/// What load balancers are called: by the name that each has in this domain, and those of services behind gateways.
+/// Returns every DNS name that resolves to a load balancer: each load balancer's own name under `domain`, and the host
+/// names of gateway routes.
 pub fn names_of_balancers<'a>(
     view: &'a State,
     domain: &'a str,
@@ -116,11 +119,12 @@ pub fn names_of_balancers<'a>(
     own.chain(through_gateways).map(|(name, balancer)| (canonical(&name), balancer))
 }
 
-/// Where a load balancer is reached from a task: at its own address, or by the proxy of the task's host.
+/// Builds the DNS entry by which tasks reach a load balancer: its virtual IP if it has one, otherwise the proxy on the
+/// task's host.
 fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
     let told = wire::Name { name, ttls_s: remembered("A"), ..wire::Name::default() };
     match balancer.address {
-        // Each host has that for itself, and each container too.
+        // A task cannot reach a loopback address of the host, because each container has its own loopback interface.
         Some(own) if own.is_loopback() => None,
         Some(own) => {
             let instance = wire::NamedInstance { address: own.to_string(), ..wire::NamedInstance::default() };
@@ -130,13 +134,14 @@ fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
     }
 }
 
-/// For as long as anything may be.
+/// Returns a TTL map that gives the record type `kind` the maximum TTL.
 pub(super) fn remembered(kind: &str) -> BTreeMap<String, u32> {
     BTreeMap::from([(kind.to_owned(), u32::try_from(LONGEST_TTL.as_secs()).unwrap_or(0))])
 }
 
-/// What is reached over proxies, by the names that clients have for it. One that means something else in another namespace is told with that
-/// behind it alone: whoever takes part in a namespace looks there first.
+/// Returns the DNS entries of Service Connect ports, by client alias. An alias that refers to different ports in
+/// different namespaces is published only with its namespace suffix. Tasks still resolve it, because their namespace is
+/// their search domain.
 fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
     let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
     for endpoint in connect::endpoints(view) {
@@ -154,7 +159,8 @@ fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<S
     all
 }
 
-/// What clients ask for to reach a port, without its namespace and with it, and the port that they connect to.
+/// Returns a Service Connect port's two DNS names, the client alias as given and with its namespace suffix, and the
+/// port that clients connect to.
 pub fn names_of(view: &State, endpoint: &connect::Endpoint<'_>) -> Option<([String; 2], u16)> {
     let (alias, port) = endpoint.alias(view)?;
     let namespace = view.discovery().namespace(&endpoint.name.namespace)?;
@@ -164,16 +170,16 @@ pub fn names_of(view: &State, endpoint: &connect::Endpoint<'_>) -> Option<([Stri
     Some(([plain, full], port))
 }
 
-/// What people ask for to find the instances of a name.
+/// Returns the fully qualified DNS name of a Cloud Map service.
 pub fn full_name(name: &Name, namespace: &Namespace) -> String {
     match name.name.as_str() {
-        // The namespace itself. Source: Cloud Map API, `CreateService.Name`.
+        // A service named `.` uses the namespace's own domain. Source: Cloud Map API, `CreateService.Name`.
         "." => canonical(&namespace.name),
         own => canonical(&format!("{own}.{}", namespace.name)),
     }
 }
 
-/// Names that differ in nothing but the size of their letters are the same.
+/// Normalises a DNS name to lower case without a trailing dot, because DNS names are case-insensitive.
 pub(crate) fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

@@ -1,4 +1,5 @@
-//! Who may not reach a port by its name: a proxy connects for the task that asks, so what that task's own groups let out is looked at here.
+//! Finds the tasks whose egress rules forbid connecting to a Service Connect endpoint. A proxy connects on behalf of
+//! the client task, so the egress rules of the client's security groups are evaluated here.
 
 use core::net::Ipv4Addr;
 
@@ -8,27 +9,29 @@ use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// The tasks whose groups let out only some.
+/// The address and security groups of each task whose egress is restricted.
 pub(super) struct Outward<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
 
-/// A port that is asked for: the container's, the addresses behind it, and the groups that those are in.
+/// The destination of a connection: a container port, the addresses of the tasks that serve it, and their security
+/// groups.
 pub(super) struct Wanted<'a> {
     port: u16,
     addresses: Vec<Ipv4Addr>,
-    /// The blocks of their subnets, which also stand for addresses from the task network.
+    /// The CIDR blocks of the destination tasks' subnets. A rule that covers these blocks also covers the tasks'
+    /// addresses on the task network.
     subnets: Vec<Block>,
     groups: Vec<&'a str>,
 }
 
-/// The groups of a task, if together they restrict its egress.
+/// Returns the security groups of a task if together they restrict its egress, otherwise `None`.
 pub(super) fn restricting<'a>(view: &'a State, task: &Task) -> Option<Vec<&'a SecurityGroup>> {
     let named = &task.network.as_ref()?.security_groups;
-    // One that nobody made restricts nothing.
+    // A security group that does not exist restricts nothing.
     let groups = named.iter().map(|one| view.security_group(one).filter(|group| is_strict(group)));
     groups.collect::<Option<Vec<_>>>().filter(|groups| !groups.is_empty())
 }
 
-/// Whether a group does not allow all egress.
+/// Returns whether a security group restricts egress, that is, has no rule that allows all outbound traffic.
 pub(super) fn is_strict(group: &SecurityGroup) -> bool {
     !group.egress.iter().any(is_everything)
 }
@@ -42,7 +45,7 @@ fn is_everything(rule: &Rule) -> bool {
 
 impl<'a> Outward<'a> {
     pub(super) fn of(view: &'a State) -> Self {
-        // Most deployments have no such group, and need not look at their tasks.
+        // Most installations have no security group that restricts egress, so skip the scan of their tasks.
         if !view.security_groups().any(is_strict) {
             return Self(Vec::new());
         }
@@ -51,7 +54,8 @@ impl<'a> Outward<'a> {
         Self(strict.collect())
     }
 
-    /// Those that may not connect to a port, as blocks of one address.
+    /// Returns the addresses, as /32 CIDR blocks, of the tasks whose egress rules forbid connecting to `port` of
+    /// `endpoint`.
     pub(super) fn barred(&self, view: &'a State, endpoint: &Endpoint<'_>, port: u16) -> Vec<String> {
         if self.0.is_empty() {
             return Vec::new();
@@ -78,7 +82,7 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// Whether a task with these groups may connect.
+    /// Returns whether the egress rules of `groups` allow a task to connect to this destination.
     pub(super) fn is_allowed_by(&self, groups: &[&SecurityGroup]) -> bool {
         groups.iter().flat_map(|group| &group.egress).any(|rule| self.is_let_out_by(rule))
     }
@@ -88,7 +92,7 @@ impl<'a> Wanted<'a> {
             && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&self.port));
         is_fitting
             && match &rule.peer {
-                // Which of them it will be, nobody knows yet.
+                // The proxy has not chosen a target task yet, so the rule must cover all of them.
                 Peer::Addresses(block) => {
                     self.addresses.iter().all(|address| block.contains(*address))
                         || (!self.subnets.is_empty() && self.subnets.iter().all(|cidr| block.holds(*cidr)))

@@ -1,7 +1,7 @@
-//! Keeps the [`Table`] of a region equal to its state, at a cost that follows the change.
+//! Updates a region's [`Table`] of DNS names incrementally, at a cost proportional to the change in the state.
 //!
-//! The difference between two states marks Cloud Map services, and only those are computed again. Each of them claims DNS
-//! names, and the strongest claim on a name is its entry.
+//! Comparing two states marks the affected Cloud Map services, and only those are recomputed. Each Cloud Map service
+//! claims DNS names, and the highest-ranked claim on a name becomes that name's entry.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,23 +23,24 @@ mod marks;
 #[cfg(test)]
 mod tests;
 
-/// See the module.
+/// Incrementally maintains the [`Table`] of DNS names of one region.
 #[derive(Debug)]
 pub struct Follower {
-    /// The domain of load balancers.
+    /// The DNS domain under which load balancers are named.
     domain: String,
     table: Table,
-    /// What the table was computed from.
+    /// The state tables from which `table` was last computed.
     inputs: Inputs,
     hosted: route53::Tables,
     access: Access,
-    /// By the id of a Cloud Map service.
+    /// The contribution of each Cloud Map service to the table, keyed by the service's id.
     sources: BTreeMap<String, Source>,
-    /// The Cloud Map services that claim each DNS name.
+    /// For each DNS name, the ids of the Cloud Map services that provide an entry for it.
     claimants: Links<String, String>,
-    /// The Cloud Map services that have aliases in each security group.
+    /// For each security group id, the ids of the Cloud Map services that have aliases in that group.
     aliased: Links<String, String>,
-    /// The Cloud Map services in which the tasks of each service are registered, and the reverse.
+    /// The Cloud Map services in which the tasks of each ECS service are registered. `registrants` is the reverse
+    /// index.
     registries: Links<ServiceKey, String>,
     registrants: Links<String, ServiceKey>,
     balancers: BTreeMap<String, Entry>,
@@ -47,11 +48,11 @@ pub struct Follower {
 
 type Links<K, V> = BTreeMap<K, BTreeSet<V>>;
 
-/// What one Cloud Map service adds to the table.
+/// The DNS names and aliases that one Cloud Map service contributes to the table.
 #[derive(Debug, Default, PartialEq)]
 struct Source {
     claims: Vec<Claim>,
-    /// By the id of a security group.
+    /// The service's aliases, each paired with the id of the security group in which it resolves.
     aliases: Vec<(String, wire::AliasedService)>,
 }
 
@@ -64,10 +65,11 @@ struct Claim {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rank {
-    /// `ALIAS.NAMESPACE`, the weakest.
+    /// An alias qualified with its namespace, `ALIAS.NAMESPACE`. Has the lowest priority.
     Alias,
     Registered,
-    /// A Service Connect name, the strongest. One without its namespace is dropped if endpoints share it.
+    /// A Service Connect name, which has the highest priority. A short name (without the namespace) is dropped if
+    /// several endpoints claim it.
     Connected {
         endpoint: Option<Ipv4Addr>,
         is_plain: bool,
@@ -77,7 +79,7 @@ enum Rank {
 // === impl Follower ===
 
 impl Follower {
-    /// The follower of an empty region. Load balancers have their names in `domain`.
+    /// Creates a follower for an empty region. Load balancers get DNS names under `domain`.
     pub fn new(domain: &str) -> Self {
         let mut follower = Self {
             domain: domain.to_owned(),
@@ -96,17 +98,17 @@ impl Follower {
         follower
     }
 
-    /// The names as of the last state.
+    /// Returns the table of DNS names for the state last passed to [`Self::follow`].
     pub fn table(&self) -> &Table {
         &self.table
     }
 
-    /// Whether [`Self::follow`] has nothing to do. Takes constant time.
+    /// Returns whether the table is up to date, so that [`Self::follow`] would do nothing. Takes constant time.
     pub fn is_current(&self, region: &State, hosted: &route53::Tables) -> bool {
         self.inputs.is_identical(&Inputs::of(region)) && self.hosted.is_identical(hosted)
     }
 
-    /// Brings the table to a state of its region, and of the deployment's hosted zones.
+    /// Updates the table to match the region's state `view` and the installation's hosted zones.
     pub fn follow(&mut self, view: &State, hosted: &route53::Tables) {
         let old = std::mem::replace(&mut self.inputs, Inputs::of(view));
         let mut marks = Marks::between(&old, view, &mut self.access, &mut self.table);
@@ -143,7 +145,7 @@ impl Follower {
         self.follow_hosted(hosted, &view.scope().region);
     }
 
-    /// Marks what a service or its tasks appear in.
+    /// Marks for recomputation the Cloud Map services in which an ECS service or its tasks appear.
     fn follow_service(&mut self, view: &State, key: &ServiceKey, marks: &mut Marks) {
         marks.sources.extend(view.names_of_service(key).map(|name| name.id.clone()));
         for id in self.registries.remove(key).into_iter().flatten() {
@@ -161,7 +163,7 @@ impl Follower {
         }
     }
 
-    /// Computes one Cloud Map service again, and adds the DNS names and networks that this affects.
+    /// Recomputes one Cloud Map service, and adds the affected DNS names and alias networks to `names` and `networks`.
     fn follow_source(
         &mut self,
         view: &State,
@@ -209,7 +211,8 @@ impl Follower {
         if let Some(endpoint) = connect::endpoint(view, name)
             && let Some(([plain, full], port)) = dns::names_of(view, &endpoint)
         {
-            // Without a proxy, agents would connect to them in the clear.
+            // Omit the task addresses of a TLS endpoint: without a proxy, agents would connect to the tasks
+            // unencrypted.
             let found = if endpoint.is_secure() && name.endpoint.is_some() { &[] } else { found.as_slice() };
             let relay = self.access.relay(view, &endpoint, port);
             let plain = (plain != full).then_some((plain, true));
@@ -227,7 +230,8 @@ impl Follower {
         source
     }
 
-    /// Among claims of the same rank, that of the last Cloud Map service wins.
+    /// Returns the entry of the highest-ranked claim on a DNS name. Among claims of equal rank, the Cloud Map service
+    /// whose id sorts last wins.
     fn strongest(&self, name: &str) -> Option<&Entry> {
         let sources = self.claimants.get(name)?.iter().filter_map(|id| self.sources.get(id));
         let (mut alias, mut registered, mut connected, mut is_shared) = (None, None, None, false);

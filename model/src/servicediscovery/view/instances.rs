@@ -1,4 +1,5 @@
-//! Who is found under a name: tasks of the services that name it as their registry, and what was registered by hand.
+//! Lists the instances of a Cloud Map service: the tasks of ECS services that use it as their registry, and instances
+//! registered with `RegisterInstance`.
 
 use core::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,44 +15,41 @@ use crate::elbv2::view::target::reach;
 use crate::servicediscovery::{Instance, Name};
 use crate::state::State;
 
-/// The attributes that lead somewhere. Source: Cloud Map API, `RegisterInstance.Attributes`.
+/// The instance attribute that holds the IPv4 address. Source: Cloud Map API, `RegisterInstance.Attributes`.
 pub const ADDRESS: &str = "AWS_INSTANCE_IPV4";
-/// See [`ADDRESS`].
+/// The instance attribute that holds the IPv6 address.
 pub const ADDRESS_V6: &str = "AWS_INSTANCE_IPV6";
-/// See [`ADDRESS`].
+/// The instance attribute that holds the port.
 pub const PORT: &str = "AWS_INSTANCE_PORT";
-/// See [`ADDRESS`].
+/// The instance attribute that holds the target of a CNAME record.
 pub const ALIAS: &str = "AWS_INSTANCE_CNAME";
-/// How an instance is before anybody says so.
+/// The instance attribute that holds the initial health status, which applies until a status is reported.
 pub const FIRST_HEALTH: &str = "AWS_INIT_HEALTH_STATUS";
 
-/// Somebody who is found.
+/// An instance of a Cloud Map service: an ECS task or a manually registered instance.
 #[derive(Clone, Debug)]
 pub struct Found<'a> {
-    /// The id of a task, or the one that it was registered with.
+    /// The task id, or the instance id passed to `RegisterInstance`.
     pub id: String,
-    /// Where it is reached.
     pub address: Option<Ipv4Addr>,
-    /// See [`Self::address`].
     pub address_v6: Option<Ipv6Addr>,
-    /// The port that is told of it.
+    /// The port that is advertised for the instance.
     pub port: Option<u16>,
-    /// Whether it fails its checks, or has not passed them yet.
+    /// Whether the instance fails its health checks, or has not passed them yet.
     pub is_ill: bool,
-    /// Who it is.
     pub source: Source<'a>,
 }
 
-/// See [`Found`].
+/// The origin of a Cloud Map instance ([`Found`]).
 #[derive(Clone, Copy, Debug)]
 pub enum Source<'a> {
-    /// A task of a service.
+    /// A task of an ECS service.
     Task(&'a Service, &'a Task),
-    /// Registered by hand.
+    /// An instance registered with `RegisterInstance`.
     ByHand(&'a Instance),
 }
 
-/// Who is found under each name, by the id of that.
+/// Returns the instances of every Cloud Map service, keyed by the service's id.
 pub fn all(view: &State) -> BTreeMap<&str, Vec<Found<'_>>> {
     let mut found: BTreeMap<&str, Vec<Found<'_>>> = BTreeMap::new();
     for name in view.discovery().names() {
@@ -71,7 +69,7 @@ pub fn all(view: &State) -> BTreeMap<&str, Vec<Found<'_>>> {
     found
 }
 
-/// Who is found under one name.
+/// Returns the instances of the Cloud Map service `name`.
 pub fn of<'a>(view: &'a State, name: &'a Name) -> Vec<Found<'a>> {
     if name.owner.is_some() {
         let endpoint = connect::endpoint(view, name);
@@ -80,7 +78,8 @@ pub fn of<'a>(view: &'a State, name: &'a Name) -> Vec<Found<'a>> {
     among(view, name, view.services().map(AsRef::as_ref))
 }
 
-/// Who is found under one name, given all services that may register tasks there.
+/// Returns the instances of the Cloud Map service `name`. `services` must include every ECS service that may register
+/// tasks in it.
 pub(super) fn among<'a>(
     view: &'a State,
     name: &'a Name,
@@ -92,7 +91,7 @@ pub(super) fn among<'a>(
     name.instances.iter().map(|(id, instance)| by_hand(id, instance)).chain(here).chain(connected).collect()
 }
 
-/// The tasks that are reached over proxies.
+/// Returns the tasks behind a Service Connect endpoint, which clients reach through proxies.
 fn behind<'a>(view: &'a State, endpoint: &connect::Endpoint<'a>) -> Vec<Found<'a>> {
     let service = endpoint.service;
     let there = view.tasks_of(&service.key).filter(|task| is_there(view, task));
@@ -108,7 +107,8 @@ fn is_there(view: &State, task: &Task) -> bool {
     task.is_running() && view.is_reachable(task)
 }
 
-/// When somebody last came or went, as far as that is remembered. It does not change with anybody's health.
+/// Returns when an instance last joined or left the Cloud Map service, as far as the state still records it. Health
+/// changes do not affect this time.
 pub fn changed_at(view: &State, name: &Name) -> Timestamp {
     let arn = name.arn(view.scope());
     let services = view.services().filter(|service| service.is_registered());
@@ -137,7 +137,8 @@ fn by_hand<'a>(id: &str, instance: &'a Instance) -> Found<'a> {
     }
 }
 
-/// The tasks of a service that are found, each with its name.
+/// Returns the running, reachable tasks of an ECS service as Cloud Map instances, each with the Cloud Map service in
+/// which it is registered.
 fn tasks<'a>(view: &'a State, service: &'a Service) -> impl Iterator<Item = (&'a Name, Found<'a>)> {
     let is_active = service.status == ServiceStatus::Active;
     let there = view.tasks_of(&service.key).filter(move |task| is_active && is_there(view, task));
@@ -168,7 +169,7 @@ fn of_task<'a>(
     Found { id: task.id.to_string(), address: Some(address), address_v6: None, port, is_ill, source }
 }
 
-/// Where a task is reached, and the port that is told of it.
+/// Returns the address and port to advertise for a task in `registry`.
 fn place(view: &State, task: &Task, registry: &ecs::ServiceRegistry) -> Option<(Ipv4Addr, Option<u16>)> {
     let port = |given: Option<i32>| given.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
     if let Some(container_port) = port(registry.container_port) {
@@ -178,7 +179,7 @@ fn place(view: &State, task: &Task, registry: &ecs::ServiceRegistry) -> Option<(
     Some((view.address_of(task)?, port(registry.port)))
 }
 
-/// The ports at which somebody has to listen before a task is found.
+/// Returns the ports on which a task must be listening before service discovery advertises it.
 pub fn awaited_ports(view: &State, task: &Task) -> Vec<u32> {
     let service = task.service().and_then(|key| view.service(&key));
     let registries = service.map(|service| service.registries_of(task)).unwrap_or_default();
@@ -194,7 +195,7 @@ pub fn awaited_ports(view: &State, task: &Task) -> Vec<u32> {
         |registry: &ecs::ServiceRegistry| registry.container_port.or(registry.port).filter(|port| *port > 0);
     let port = |registry: &ecs::ServiceRegistry| match (told(registry), open.as_slice()) {
         (Some(port), open) => open.contains(&port).then_some(port),
-        // Of several it is not said which is meant.
+        // The registry specifies no port: use the only TCP port mapping. With several, the choice would be ambiguous.
         (None, [only]) => Some(*only),
         (None, _) => None,
     };
@@ -207,7 +208,7 @@ pub fn awaited_ports(view: &State, task: &Task) -> Vec<u32> {
 // === impl Found ===
 
 impl Found<'_> {
-    /// What is said of it.
+    /// Returns the Cloud Map attributes of the instance.
     pub fn attributes(&self, view: &State) -> BTreeMap<String, String> {
         let (service, task) = match self.source {
             Source::ByHand(instance) => return instance.attributes.clone(),
@@ -235,7 +236,7 @@ impl Found<'_> {
         all.into_iter().filter_map(given).collect()
     }
 
-    /// The task, if it is one.
+    /// Returns the task id, or `None` for a manually registered instance.
     pub fn task(&self) -> Option<TaskId> {
         match self.source {
             Source::Task(_, task) => Some(task.id),
@@ -247,7 +248,7 @@ impl Found<'_> {
 // === impl Service ===
 
 impl Service {
-    /// Where a task is registered: as its task set or its revision says.
+    /// Returns the service registries of a task, taken from its task set or its service revision.
     pub fn registries_of(&self, task: &Task) -> &[ecs::ServiceRegistry] {
         let set = self.task_sets.iter().find(|set| Some(set.id()) == task.deployment());
         if let Some(set) = set {
@@ -257,12 +258,12 @@ impl Service {
         &revision.map_or(&self.spec, |revision| &revision.spec).service_registries
     }
 
-    /// Whether any of its tasks may be found under a name.
+    /// Returns whether any task of the service may be registered in Cloud Map.
     pub fn is_registered(&self) -> bool {
         self.registries().next().is_some()
     }
 
-    /// Where its tasks may be registered, some of them more than once.
+    /// Returns all service registries in which the service's tasks may be registered. May contain duplicates.
     pub fn registries(&self) -> impl Iterator<Item = &ecs::ServiceRegistry> {
         let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
         let of_revisions = revisions.flat_map(|revision| &revision.spec.service_registries);
@@ -274,15 +275,15 @@ impl Service {
 // === impl State ===
 
 impl State {
-    /// Where a task is reached: at an address of its own, or at that of its host.
+    /// Returns the IP address at which a task is reachable: its own address if it has one, otherwise its host's.
     pub fn address_of(&self, task: &Task) -> Option<Ipv4Addr> {
         task.observed.address.or_else(|| self.host_of(task))
     }
 
-    /// The address of the host of a task.
+    /// Returns the IP address of the host that runs a task.
     pub(crate) fn host_of(&self, task: &Task) -> Option<Ipv4Addr> {
         let host = self.instance(task.instance)?;
-        // An agent that registered with an earlier version has said it for its network alone.
+        // Agents of earlier versions reported their address only as part of their task network settings.
         host.address.or_else(|| host.network.map(|place| place.address))
     }
 }

@@ -16,36 +16,38 @@ use crate::core::checksum;
 use crate::core::diff::changes;
 use crate::ec2::network::Block;
 
-/// The size at which an update is cut into another message. It bounds what a session buffers.
+/// The size at which an update is split into another message. Bounds how much an agent session buffers.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// The prefix of the addresses that share an entry of an address set.
+/// The prefix length by which an address set is split into entries: all its addresses in one /24 block share an entry.
 pub(super) const SET_PREFIX: u8 = 24;
 
-/// One version of the names. Cheap to clone.
+/// One version of a region's DNS names, encoded for agents. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
-    /// Part of every update.
+    /// The DNS zones, which are included in every update.
     pub(super) zones: Arc<[wire::NameZone]>,
-    /// By part first.
+    /// The encoded entries, keyed by part (a one-byte hash of the key), kind and key, so that each part is a contiguous
+    /// range.
     entries: OrdMap<(u8, Kind, Arc<str>), Entry>,
     digests: OrdMap<u8, u64>,
-    /// The addresses of every set, with how many tasks have each. Only those that a relay refers to have entries.
+    /// The addresses in each address set, with the number of tasks that have each address. Only sets that a relay
+    /// refers to also appear in `entries`.
     pub(super) sets: OrdMap<Arc<str>, OrdMap<Ipv4Addr, u32>>,
 }
 
-/// The messages that bring an agent to a version of the table.
+/// An iterator over the messages that update an agent to a new version of the DNS name table.
 #[derive(Debug)]
 pub struct Update {
     head: Vec<u8>,
     entries: std::vec::IntoIter<Entry>,
-    /// The last message, without its bytes. None once it was taken.
+    /// The final message of the update, without its `names` bytes. `None` once the iterator has returned it.
     last: Option<wire::NamesUpdate>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// Of a service or a load balancer.
+    /// The DNS name of a service or a load balancer.
     Name,
     Network,
     HostedZones,
@@ -60,11 +62,12 @@ pub(super) struct Entry(Arc<Encoded>);
 struct Encoded {
     digest: u64,
     bytes: Box<[u8]>,
-    /// The ids of the address sets that it refers to.
+    /// The ids of the address sets that the entry refers to.
     sets: Vec<Arc<str>>,
 }
 
-/// On an agent: lists the known entries of replaced parts as gone, which makes `update` an ordinary difference.
+/// Marks the agent's `known` entries in the replaced hash partitions `parts` as deleted in `update`, so that the agent
+/// can merge `update` as an ordinary delta.
 pub fn add_replaced(known: &wire::Names, parts: &[u32], update: &mut wire::Names) {
     if parts.is_empty() {
         return;
@@ -79,7 +82,7 @@ pub fn add_replaced(known: &wire::Names, parts: &[u32], update: &mut wire::Names
     update.gone_records.extend(known.records.iter().filter(|one| is_replaced(&record_key(one))).cloned());
 }
 
-/// On an agent: applies an update to the names that it knows.
+/// Applies an update to `known`, the agent's copy of the DNS names.
 pub fn merge(known: &mut wire::Names, mut update: wire::Names) {
     fn replace<T>(known: &mut Vec<T>, new: Vec<T>, gone: &[String], key: fn(&T) -> &str) {
         let replaced: BTreeSet<&str> = new.iter().map(key).chain(gone.iter().map(String::as_str)).collect();
@@ -101,14 +104,14 @@ pub fn merge(known: &mut wire::Names, mut update: wire::Names) {
     let replaced: BTreeSet<_> = update.records.iter().chain(&update.gone_records).map(identity).collect();
     known.records.retain(|record| !replaced.contains(&identity(record)));
     known.records.append(&mut update.records);
-    // A name may move between the two lists.
+    // A DNS name may move between `names` and `balancers`, so remove it from both lists first.
     update.gone.extend(update.names.iter().chain(&update.balancers).map(|name| name.name.clone()));
     replace(&mut known.names, update.names, &update.gone, |name| &name.name);
     replace(&mut known.balancers, update.balancers, &update.gone, |name| &name.name);
     replace(&mut known.sets, update.sets, &update.gone_sets, |set| &set.key);
 }
 
-/// The key of the entry of a set that would have an address.
+/// Returns the key of the table entry that would hold `address` in the address set `id`.
 pub fn set_key(id: &str, address: Ipv4Addr) -> String {
     format!("{id} {}", Block::around(address, SET_PREFIX).first())
 }
@@ -117,7 +120,8 @@ pub(super) fn record_key(record: &wire::HostedRecord) -> String {
     format!("{} {} {} {}", record.zone_id, record.name, record.kind, record.set_identifier)
 }
 
-/// Agents and controllers of all versions must agree on this.
+/// Returns which of the table's 256 parts holds `key`. Agents and controllers of all versions must compute the same
+/// value.
 fn part(key: &str) -> u8 {
     checksum::hash(key.as_bytes()).to_le_bytes()[0]
 }
@@ -125,12 +129,14 @@ fn part(key: &str) -> u8 {
 // === impl Table ===
 
 impl Table {
-    /// Whether it is the same version. Takes constant time, and may miss that a copy is equal.
+    /// Returns whether both tables are the same version. Compares pointers in constant time, so it may return false for
+    /// equal copies.
     pub fn is_identical(&self, other: &Self) -> bool {
         self.entries.ptr_eq(&other.entries) && Arc::ptr_eq(&self.zones, &other.zones)
     }
 
-    /// The update for an agent that has a table with these digests, or none if there are no digests.
+    /// Returns the update for an agent whose table has the digests `known`. If `known` is empty, the update contains
+    /// the whole table.
     pub fn resume(&self, known: &BTreeMap<u32, u64>) -> Update {
         let mut last = wire::NamesUpdate::default();
         let mut entries = Vec::new();
@@ -150,7 +156,7 @@ impl Table {
         Update { head: head.written(), entries: entries.into_iter(), last: Some(last) }
     }
 
-    /// The update for an agent that has `told`. None if nothing differs.
+    /// Returns the update for an agent that has the table version `told`, or `None` if nothing differs.
     pub fn since(&self, told: &Self) -> Option<Update> {
         let (head, entries) = self.difference(told)?;
         let digests = changes(&told.digests, &self.digests);
@@ -159,7 +165,8 @@ impl Table {
         Some(Update { head: head.written(), entries: entries.into_iter(), last })
     }
 
-    /// The same for an agent that predates address sets, which gets their addresses in every name. Everything without `told`.
+    /// Like [`Self::since`], but for an agent that predates address sets: each name lists the addresses of its sets
+    /// inline. Returns the whole table if `told` is `None`.
     pub fn expanded_since(&self, told: Option<&Self>) -> Option<wire::Names> {
         let (mut names, entries) = match told {
             Some(told) => {
@@ -200,7 +207,8 @@ impl Table {
             .extend(addresses(std::mem::take(&mut relay.barred_sets)).difference(&exempt).map(written));
     }
 
-    /// The zones with what is gone, and the entries that are new or changed.
+    /// Compares the table with the older version `told`. Returns a message with the zones and the deleted keys, and the
+    /// new or changed entries.
     fn difference(&self, told: &Self) -> Option<(wire::Names, Vec<Entry>)> {
         let (mut head, mut entries) = (wire::Names::default(), Vec::new());
         let mut differs = !Arc::ptr_eq(&self.zones, &told.zones) && self.zones != told.zones;
@@ -215,14 +223,15 @@ impl Table {
                     let old = old.and_then(|entry| wire::Names::read(&entry.0.bytes).ok());
                     head.gone_records.extend(old.into_iter().flat_map(|old| old.records));
                 }
-                // That entry always exists.
+                // The hosted zones entry is never removed.
                 (None, Kind::HostedZones) => {}
             }
         }
         differs.then(|| (wire::Names { zones: self.zones.to_vec(), ..head }, entries))
     }
 
-    /// Stores or removes an entry. An equal one stays, so that versions keep sharing it.
+    /// Stores an entry, or removes it if `entry` is `None`. An equal existing entry is left in place, so that table
+    /// versions keep sharing it.
     pub(super) fn put(&mut self, kind: Kind, key: &str, entry: Option<Entry>) {
         let part = part(key);
         let key = (part, kind, Arc::from(key));
@@ -245,7 +254,7 @@ impl Table {
 // === impl Entry ===
 
 impl Entry {
-    /// `message` has the entry and nothing else.
+    /// Encodes a table entry. `message` must contain that one entry and nothing else.
     pub(super) fn new(message: &wire::Names) -> Self {
         let relays = message.names.iter().filter_map(|name| name.relay.as_ref());
         let sets =

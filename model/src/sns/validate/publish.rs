@@ -1,4 +1,4 @@
-//! Publish.
+//! Validates SNS `Publish` requests.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::sns::view::fan_out;
 use crate::state::State;
 use crate::validate::{Admission, Decided};
 
-/// Publish. Returns the id of the message.
+/// Validates `Publish` and returns the id of the message.
 pub fn publish(request: &pb::PublishRequest, view: &State, admission: &mut Admission) -> Decided<String> {
     let arn = match (request.topic_arn(), request.target_arn()) {
         (arn, "") | ("", arn) => arn,

@@ -1,4 +1,4 @@
-//! The operations of SNS on subscriptions.
+//! Validates SNS requests that operate on subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use crate::sns::{Command as Change, Protocol, Secrets, Subscription};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided};
 
-/// The controller's encryption of subscriptions.
+/// Encrypts and decrypts the secrets of subscriptions. The controller implements this trait.
 pub trait Vault {
     /// Encrypts an endpoint and a new, random token for the subscription with this ARN.
     fn seal(&self, arn: &str, endpoint: &str) -> Vec<u8>;
 
-    /// Decrypts them.
+    /// Decrypts the endpoint and confirmation token of a subscription.
     fn open(&self, subscription: &Subscription) -> Option<Secrets>;
 }
 
-/// Subscribe. For an endpoint that has not confirmed yet, it sends the confirmation again.
+/// Validates `Subscribe`. If the endpoint is already subscribed but unconfirmed, resends the confirmation request.
 pub fn subscribe(
     request: &pb::SubscribeRequest,
     vault: &dyn Vault,
@@ -54,7 +54,7 @@ pub fn subscribe(
         arn,
         protocol,
         endpoint: shown,
-        // A chat cannot confirm. Knowing its secret URL is the consent.
+        // A chat webhook cannot confirm a subscription, so knowing its secret URL counts as consent.
         is_confirmed: protocol == Protocol::Chat,
         attributes: BTreeMap::new(),
         generation: 1,
@@ -83,19 +83,19 @@ pub fn subscribe(
     Ok((arn, (!commands.is_empty()).then_some(Command::Together(commands))))
 }
 
-/// The command that confirms a subscription, unless it is confirmed.
+/// Returns the command that confirms a subscription, or `None` if it is already confirmed.
 pub fn confirm(subscription: &Subscription) -> Option<Command> {
     (!subscription.is_confirmed).then(|| replace(Subscription { is_confirmed: true, ..subscription.clone() }))
 }
 
-/// Unsubscribe. Unlike on AWS, it also deletes a subscription that is not confirmed.
+/// Validates `Unsubscribe`. Unlike on AWS, an unconfirmed subscription can be deleted too.
 pub fn unsubscribe(request: &pb::UnsubscribeRequest, view: &State, _: &mut Admission) -> Decided<()> {
     check_arn(request.subscription_arn())?;
     let known = view.sns.subscription(request.subscription_arn());
     Ok(((), known.map(|known| command(Change::Unsubscribe(known.arn.clone())))))
 }
 
-/// ListSubscriptions.
+/// Returns the response to `ListSubscriptions`.
 pub fn list(
     request: &pb::ListSubscriptionsRequest,
     view: &State,
@@ -104,7 +104,7 @@ pub fn list(
     Ok(pb::ListSubscriptionsResponse { subscriptions: page.items, next_token: page.next_token })
 }
 
-/// ListSubscriptionsByTopic.
+/// Returns the response to `ListSubscriptionsByTopic`.
 pub fn list_by_topic(
     request: &pb::ListSubscriptionsByTopicRequest,
     view: &State,
@@ -114,14 +114,16 @@ pub fn list_by_topic(
     Ok(pb::ListSubscriptionsByTopicResponse { subscriptions: page.items, next_token: page.next_token })
 }
 
-/// GetSubscriptionAttributes. Those that begin with `Berth` say what became of its messages.
+/// Returns the response to `GetSubscriptionAttributes`. Attributes whose names start with `Berth` report the delivery
+/// status of the subscription's messages.
 pub fn attributes(
     request: &pb::GetSubscriptionAttributesRequest,
     vault: &dyn Vault,
     view: &State,
 ) -> Result<pb::GetSubscriptionAttributesResponse, ApiError> {
     let subscription = find(request.subscription_arn(), view)?;
-    // Terraform replaces a subscription whose endpoint reads back differently.
+    // Return the endpoint with its password, because Terraform replaces a subscription whose endpoint reads back
+    // differently.
     let secrets = subscription.has_password().then(|| vault.open(subscription)).flatten();
     let origin = Origin::Subscription(subscription.arn.clone());
     let status = view.events.outbox.status(&origin).cloned().unwrap_or_default();
@@ -153,7 +155,7 @@ pub fn attributes(
     Ok(pb::GetSubscriptionAttributesResponse { attributes: all.collect() })
 }
 
-/// SetSubscriptionAttributes.
+/// Validates `SetSubscriptionAttributes`.
 pub fn set_attribute(
     request: &pb::SetSubscriptionAttributesRequest,
     view: &State,
@@ -187,7 +189,7 @@ fn set(subscription: &mut Subscription, name: &str, value: &str) -> Result<(), A
     store(&mut subscription.attributes, name, value, is_valid)
 }
 
-/// An endpoint without its secrets. No error repeats it.
+/// Validates an endpoint and returns it with its secrets redacted. Error messages never contain the endpoint.
 fn shown(protocol: Protocol, endpoint: &str) -> Result<String, ApiError> {
     if endpoint.len() > SETTING_BYTES
         || endpoint.contains(|char: char| char.is_whitespace() || char.is_control())

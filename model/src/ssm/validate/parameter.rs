@@ -1,4 +1,4 @@
-//! Parameters: what may be asked of them, in the words of the Systems Manager.
+//! Validates Systems Manager requests that operate on parameters, with the error messages of AWS.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,22 +21,23 @@ mod filter;
 pub mod label;
 pub mod tags;
 
-/// Source: SSM API, `PutParameter.Name`: at most 15 levels, 1,011 characters without the ARN's beginning.
+/// The maximum length of a parameter name. Source: SSM API, `PutParameter.Name`: at most 15 levels, and 1,011
+/// characters excluding the ARN prefix.
 const NAME_LENGTH: usize = 1_011;
 const LEVELS: usize = 15;
-/// Source: SSM API, `GetParameters.Names` and `DeleteParameters.Names`.
+/// The maximum number of names per request. Source: SSM API, `GetParameters.Names` and `DeleteParameters.Names`.
 const NAMES: usize = 10;
-/// Source: SSM API, `MaxResults`.
+/// The default page size of `GetParametersByPath`. Source: SSM API, `MaxResults`.
 const RESULTS: usize = 10;
 const DESCRIBED: usize = 50;
-/// The compiled size of an `AllowedPattern`, which bounds the time of a match.
+/// The maximum compiled size of an `AllowedPattern` regex, which bounds the time that a match takes.
 const PATTERN_BYTES: usize = 4 << 20;
 
 const STANDARD: &str = "Standard";
 const ADVANCED: &str = "Advanced";
 
-/// The name in a reference: itself, or the one in its ARN. Of an ARN both spellings are tried, because it does not tell
-/// `name` from `/name`.
+/// Looks up a parameter by name or ARN. Tries the name both with and without a leading slash, because an ARN does not
+/// distinguish `name` from `/name`.
 pub fn find<'a>(reference: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
     match reference.split_once(":parameter/") {
         Some((arn, _)) if arn.starts_with("arn:") && view.scope().check(reference).is_err() => None,
@@ -47,7 +48,8 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Option<&'a Arc<Parameter>> 
     }
 }
 
-/// `name` and `/name` are one parameter: the one that is there as the other of them.
+/// Looks up a parameter under the other spelling of its name: `/name` for `name`, and vice versa. Both spellings denote
+/// the same parameter.
 fn namesake<'a>(name: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
     match name.strip_prefix('/') {
         Some(rest) => view.parameter(rest),
@@ -55,7 +57,7 @@ fn namesake<'a>(name: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
     }
 }
 
-/// A parameter and the version that a selector names: `name`, `name:3`, `name:label`.
+/// Resolves `name`, `name:3` or `name:label` to a parameter, the selected version and the selector suffix.
 pub fn select<'a>(
     reference: &str,
     view: &'a State,
@@ -66,7 +68,7 @@ pub fn select<'a>(
     let missing = || ApiError::new(Exception::ParameterNotFound, "");
     let (name, selector) = reference.rsplit_once(':').ok_or_else(missing)?;
     let parameter = find(name, view).ok_or_else(missing)?;
-    // No label begins with a digit.
+    // A label cannot start with a digit, so a numeric selector is always a version number.
     let (kind, version) = match selector.parse() {
         Ok(number) => ("version", parameter.version(number)),
         Err(_) => ("label", parameter.labelled(selector)),
@@ -75,7 +77,8 @@ pub fn select<'a>(
     Ok((parameter, version, Some(format!(":{selector}"))))
 }
 
-/// PutParameter. `seal` encrypts the value for the state.
+/// Validates `PutParameter`, and returns the new version number and the tier. `sealed_value` is the request's value,
+/// already encrypted.
 pub fn put(
     request: &pb::PutParameterRequest,
     sealed_value: &[u8],
@@ -147,13 +150,14 @@ pub fn put(
     Ok(((version, tier), Command::PutParameter(Box::new(put))))
 }
 
-/// The whole value must match. The message does not repeat the value, which may be secret.
+/// Checks that the whole of `value` matches the regex `pattern`. The error message omits the value, which may be
+/// secret.
 fn check_pattern(pattern: &str, value: &str) -> Result<(), ApiError> {
     if pattern.is_empty() {
         return Ok(());
     }
     let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build();
-    // On its own first: `a)(b` is valid only inside the group.
+    // Compile the pattern alone first: an invalid pattern such as `a)(b` would become valid inside the anchoring group.
     let whole = compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$"))).map_err(|_| {
         let text = "AllowedPattern is not a valid regular expression, or is too complex. Lookaround and \
                     backreferences are not supported.";
@@ -166,7 +170,8 @@ fn check_pattern(pattern: &str, value: &str) -> Result<(), ApiError> {
     Err(ApiError::new(Exception::ParameterPatternMismatch, text))
 }
 
-/// Whether there is room for another value: the oldest goes for it, unless somebody gave it a label.
+/// Checks that a parameter can take another version. At the limit the oldest version is evicted, which is an error if
+/// it has a label.
 fn check_history(known: &Parameter) -> Result<(), ApiError> {
     let oldest = &known.versions[0];
     if known.versions.len() < PARAMETER_VERSIONS || oldest.labels.is_empty() {
@@ -181,22 +186,22 @@ fn check_history(known: &Parameter) -> Result<(), ApiError> {
     Err(ApiError::new(Exception::ParameterMaxVersionLimitExceeded, text))
 }
 
-/// DeleteParameter.
+/// Validates `DeleteParameter`.
 pub fn delete(request: &pb::DeleteParameterRequest, view: &State) -> Accepted<()> {
     let known = find(request.name(), view).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))?;
     Ok(((), Command::DeleteParameters(vec![known.name.clone()])))
 }
 
-/// What DeleteParameters comes to.
+/// The result of `DeleteParameters`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deletion {
-    /// Those that go.
+    /// The names of the parameters that are deleted.
     pub names: Vec<String>,
-    /// Those that are not there.
+    /// The requested names that match no parameter.
     pub unknown: Vec<String>,
 }
 
-/// DeleteParameters.
+/// Validates `DeleteParameters`.
 pub fn delete_many(request: &pb::DeleteParametersRequest, view: &State) -> Decided<Deletion> {
     check_count(&request.names)?;
     let (names, unknown): (Vec<_>, Vec<_>) =
@@ -207,7 +212,7 @@ pub fn delete_many(request: &pb::DeleteParametersRequest, view: &State) -> Decid
     Ok((Deletion { names, unknown }, command))
 }
 
-/// The names of GetParameters.
+/// Checks the number of names in a `GetParameters` or `DeleteParameters` request.
 pub fn check_count(names: &[String]) -> Result<(), ApiError> {
     if (1..=NAMES).contains(&names.len()) {
         return Ok(());
@@ -215,7 +220,7 @@ pub fn check_count(names: &[String]) -> Result<(), ApiError> {
     Err(validation(format!("Between 1 and {NAMES} names can be given, not {}.", names.len())))
 }
 
-/// GetParametersByPath.
+/// Returns a page of parameters for `GetParametersByPath`.
 pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed<Arc<Parameter>> {
     let path = request.path();
     if !path.starts_with('/') {
@@ -227,7 +232,7 @@ pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed
     let is_below = |parameter: &&Arc<Parameter>| {
         let rest = match parameter.name.starts_with('/') {
             true => parameter.name.strip_prefix(&prefix),
-            // It is at the root.
+            // A name without a leading slash belongs to the root path.
             false => Some(&*parameter.name).filter(|_| prefix == "/"),
         };
         rest.is_some_and(|rest| request.recursive() || !rest.contains('/'))
@@ -239,7 +244,7 @@ pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed
     Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
 }
 
-/// DescribeParameters.
+/// Returns a page of parameters for `DescribeParameters`.
 pub fn describe(request: &pb::DescribeParametersRequest, view: &State) -> Listed<Arc<Parameter>> {
     if !request.filters.is_empty() && !request.parameter_filters.is_empty() {
         return Err(validation(
@@ -249,14 +254,14 @@ pub fn describe(request: &pb::DescribeParametersRequest, view: &State) -> Listed
     let older = request.filters.iter().map(filter::of_older_form);
     let filters: Vec<_> = request.parameter_filters.iter().cloned().chain(older).collect();
     filter::check(&filters)?;
-    // No other account shares any.
+    // No other account shares parameters, so a request for shared parameters matches nothing.
     let passes = |parameter: &&Arc<Parameter>| !request.shared() && filter::pass(&filters, parameter);
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBED)?;
     let found = view.parameters().filter(passes).cloned();
     Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
 }
 
-/// GetParameterHistory: the parameter and the numbers of a page of its versions.
+/// Returns the parameter and a page of its version numbers for `GetParameterHistory`.
 pub fn history<'a>(
     request: &pb::GetParameterHistoryRequest,
     view: &'a State,
@@ -267,7 +272,8 @@ pub fn history<'a>(
     Ok((known, bounds.cut(numbers, Order::Ascending, |number| format!("{number:020}"))))
 }
 
-/// The version that a list shows of a parameter: the one with the label that was asked for, else the latest.
+/// Returns the version of a parameter that `GetParametersByPath` lists: the version with a label from the `Label`
+/// filter, otherwise the latest.
 pub fn shown<'a>(request: &pb::GetParametersByPathRequest, parameter: &'a Parameter) -> &'a ParameterVersion {
     filter::labelled(&request.parameter_filters, parameter).unwrap_or_else(|| parameter.latest())
 }

@@ -1,6 +1,6 @@
-//! StartSession: which container is meant, and what is wanted of it.
+//! Validates `StartSession`: resolves the target container and the kind of session.
 //!
-//! The documents are those of the Systems Manager that clients know; there are no others.
+//! Only the standard Systems Manager documents for shells, port forwarding and SSH are supported.
 
 use std::collections::BTreeMap;
 
@@ -11,34 +11,34 @@ use crate::core::id::ClusterName;
 use crate::ecs::validate::execute_command::{self, Consent, Place};
 use crate::state::State;
 
-/// What a session is for.
+/// The kind of session that a `StartSession` request opens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// These words run at a terminal.
+    /// Runs this command line in a terminal.
     Command(Vec<String>),
-    /// Connections.
+    /// Forwards TCP connections.
     Port {
-        /// To this host, dialled by the container; to the container itself when empty.
+        /// The destination host, dialled from the container. Empty means the container itself.
         host: String,
-        /// To this port.
+        /// The destination port.
         port: u16,
-        /// What the client says of its own end.
+        /// The document parameters that describe the client's local end, such as `localPortNumber`.
         local: BTreeMap<String, String>,
-        /// There is one connection only.
+        /// Whether the session carries only one connection, as for SSH.
         is_single: bool,
     },
 }
 
-/// What a target that is a container begins with.
+/// The prefix of a session target that refers to an ECS container.
 const PREFIX: &str = "ecs:";
-/// What runs when nothing else is asked for. Source: the Systems Manager's agent.
+/// The command that a session runs by default. Source: the Systems Manager agent.
 const SHELL: &str = "sh";
-/// Where the Systems Manager's documents for SSH lead when they are not told.
+/// The default port of the `AWS-StartSSHSession` document.
 const SSH_PORT: &str = "22";
-/// Of the client's own end.
+/// The document parameters that describe the client's local end of a forwarded port.
 const LOCAL: [&str; 3] = ["localPortNumber", "localUnixSocket", "localConnectionType"];
 
-/// The container that a session is to reach, and what it is for.
+/// Validates `StartSession`. Returns the cluster, the target container and the kind of session.
 pub fn start(
     request: &pb::StartSessionRequest,
     view: &State,
@@ -48,7 +48,8 @@ pub fn start(
     Ok((cluster, place, wanted))
 }
 
-/// The runtime id, task and cluster in `ecs:CLUSTER_TASK_RUNTIMEID`. Names of clusters may have underscores, ids have none.
+/// Parses `ecs:CLUSTER_TASK_RUNTIMEID` into the runtime id, task id and cluster name. Splits from the right, because
+/// cluster names may contain underscores and ids cannot.
 pub fn target(text: &str) -> Option<(&str, &str, &str)> {
     let mut parts = text.strip_prefix(PREFIX)?.rsplitn(3, '_');
     Some((parts.next()?, parts.next()?, parts.next()?))
@@ -96,7 +97,7 @@ fn port(request: &pb::StartSessionRequest, host: &str, otherwise: Option<&str>) 
     Ok(Wanted::Port { host: host.to_owned(), port, local, is_single: false })
 }
 
-/// The only value of a parameter.
+/// Returns the value of a document parameter, or `None` if it is absent. Several values are an error.
 fn parameter<'a>(request: &'a pb::StartSessionRequest, name: &str) -> Result<Option<&'a str>, ApiError> {
     match request.parameters.get(name).map(|values| values.values.as_slice()) {
         None | Some([]) => Ok(None),
@@ -117,7 +118,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 mod tests {
     use super::*;
 
-    /// Names, and the values of each.
+    /// Document parameters: each name with its values.
     type Parameters<'a> = &'a [(&'a str, &'a [&'a str])];
 
     fn request(document: &str, parameters: Parameters<'_>) -> pb::StartSessionRequest {

@@ -18,47 +18,49 @@ use crate::elbv2::LoadBalancer;
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
-/// See the module.
+/// The security groups of one region and the addresses of their members, maintained incrementally.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Groups {
-    /// The tables of the state that this was computed from.
+    /// The state's security groups as of the last update, retained like `balancers` to detect changes.
     stored: OrdMap<String, Arc<SecurityGroup>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
-    /// The stored groups, and those that admit proxies.
+    /// The stored security groups, plus the synthetic groups that allow traffic from proxies.
     groups: OrdMap<String, Arc<SecurityGroup>>,
-    /// What each task adds to the rest of the tables.
+    /// Each task's contribution to `members` and `used`, recorded so that it can be undone when the task changes.
     tasks: OrdMap<TaskId, Part>,
-    /// Addresses in each group, and how many tasks have them: one that ends may be gone later than the next one comes.
+    /// The addresses in each security group, with the number of tasks that have each address. A stopping task may still
+    /// have an address when the next task gets it.
     members: Counts<String, Ipv4Addr>,
     /// The checksum of each group's addresses.
     sums: OrdMap<String, u64>,
-    /// The groups that tasks of each instance are in, and how many tasks.
+    /// For each container instance, the security groups of its tasks, with the number of tasks in each.
     used: Counts<InstanceId, String>,
-    /// The groups of load balancers: who lets those in, lets in the hosts from which their requests come.
+    /// The security groups of load balancers. Every host counts as a member, because load balancer traffic comes from
+    /// the proxies on the hosts.
     of_balancers: Arc<BTreeSet<String>>,
-    /// From where requests of each host come.
+    /// The source addresses of each host's proxy traffic.
     hosts: OrdMap<InstanceId, Vec<Ipv4Addr>>,
 }
 
-/// All hosts, from which proxies speak.
+/// The id of the synthetic security group that contains all hosts, from which proxies connect to tasks.
 const PROXIES: &str = "sg-proxies";
 
 pub(super) type Counts<K, V> = OrdMap<K, OrdMap<V, u32>>;
 
-/// A task that is in groups.
+/// The security group membership of one task.
 #[derive(Clone, Debug, PartialEq)]
 struct Part {
     instance: InstanceId,
-    /// Ids of groups that somebody made.
+    /// The ids of the task's existing security groups, plus the synthetic groups that open its ports to proxies.
     groups: BTreeSet<String>,
     address: Option<Ipv4Addr>,
 }
 
-/// A group that an agent has to know.
+/// A security group that must be sent to an agent.
 #[derive(Debug, PartialEq)]
 struct Shown<'a> {
     group: &'a SecurityGroup,
-    /// A rule says who is in it, so that matters.
+    /// Whether a rule refers to this group as a peer, in which case the agent also needs the group's members.
     is_named: bool,
 }
 
@@ -82,7 +84,7 @@ impl Part {
 // === impl Groups ===
 
 impl Groups {
-    /// Those of a region.
+    /// Computes the security groups of a region and their members from scratch.
     pub(super) fn of(region: &State) -> Self {
         let stored = region.security_groups.clone();
         let mut groups = Self { groups: stored.clone(), stored, ..Self::default() };
@@ -96,11 +98,12 @@ impl Groups {
         groups
     }
 
-    /// Follows security groups and the load balancers in them. Whether anything changed.
+    /// Applies changes to security groups and to the groups that load balancers are in. Returns whether anything
+    /// changed.
     pub(super) fn follow_rules(&mut self, region: &State) -> bool {
         let mut is_changed = !self.balancers.ptr_eq(&region.elb.balancers) && self.follow_balancers(region);
         let stored = std::mem::replace(&mut self.stored, region.security_groups.clone());
-        // Ids and names that mean another group now, or none.
+        // The group ids and names that resolve to a different group after this change, or to none.
         let mut references = BTreeSet::new();
         for (id, before, now) in changes(&stored, &region.security_groups) {
             is_changed = true;
@@ -148,10 +151,12 @@ impl Groups {
         }
     }
 
-    /// Follows an instance that changed. Whether that matters.
+    /// Updates the source addresses of a container instance that changed. Returns whether any group's members were
+    /// affected.
     pub(super) fn follow_host(&mut self, region: &State, id: InstanceId) -> bool {
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
-        // Directly it comes from the host's address, and over the overlay from the first of its block.
+        // A host's traffic comes from its own address when routed directly, and from the first address of its block
+        // over the overlay.
         let network = there.and_then(|instance| instance.network);
         let own = network.into_iter().flat_map(|place| [place.address, place.block.first()]);
         let now: Vec<Ipv4Addr> = own.collect();
@@ -174,7 +179,7 @@ impl Groups {
         !self.of_balancers.is_empty()
     }
 
-    /// Follows a task that changed. Whether that matters.
+    /// Updates the group membership of a task that changed. Returns whether the membership changed.
     pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
         let part = Part::of(region, id);
         if self.tasks.get(&id) == part.as_ref() {
@@ -205,12 +210,12 @@ impl Groups {
         }
     }
 
-    /// All that the agent of an instance has to know.
+    /// Returns all security groups that the agent of `instance` needs.
     pub(super) fn whole(&self, instance: InstanceId) -> Vec<pb::SecurityGroupRules> {
         self.some(instance, |_| true)
     }
 
-    /// Those of them with certain ids.
+    /// Returns the security groups that the agent of `instance` needs and whose ids match `is_wanted`.
     pub(super) fn some(
         &self,
         instance: InstanceId,
@@ -220,7 +225,8 @@ impl Groups {
         shown.map(|(_, shown)| self.rules(&shown)).collect()
     }
 
-    /// The digests of the same, by id.
+    /// Returns the id and digest of each security group that the agent of `instance` needs and whose id matches
+    /// `is_wanted`.
     pub(super) fn digests(&self, instance: InstanceId, is_wanted: impl Fn(&str) -> bool) -> Vec<(&str, u64)> {
         let digest = |Shown { group, is_named }| {
             let rules = checksum::hash(&self.rules(&Shown { group, is_named: false }).written());
@@ -230,7 +236,7 @@ impl Groups {
         shown.map(|(id, shown)| (id, digest(shown))).collect()
     }
 
-    /// The groups that tasks of the instance are in, and those that their rules name.
+    /// Returns the security groups of the instance's tasks, and the groups that their rules refer to.
     fn shown_to(&self, instance: InstanceId) -> BTreeMap<&str, Shown<'_>> {
         let used: Vec<&SecurityGroup> = self
             .used
@@ -253,11 +259,11 @@ impl Groups {
     fn rules(&self, shown: &Shown<'_>) -> pb::SecurityGroupRules {
         let Shown { group, is_named } = shown;
         let members = self.members.get(&group.id).filter(|_| *is_named);
-        // Tasks have no addresses of IPv6.
+        // Omit rules that cannot match, such as IPv6 rules: tasks have no IPv6 addresses.
         let rules = |all: &[Rule]| all.iter().filter(|rule| !rule.is_inert()).map(render).collect();
         pb::SecurityGroupRules {
             group_id: group.id.clone(),
-            // Tasks can name only groups of the default VPC by name.
+            // Tasks can refer to a security group by name only in the default VPC.
             name: if group.vpc_id.is_none() { &group.name } else { &group.id }.clone(),
             ingress: rules(&group.ingress),
             egress: rules(&group.egress),
@@ -265,7 +271,7 @@ impl Groups {
         }
     }
 
-    /// What the agent of an instance has to hear of groups that was told what `told` says.
+    /// Adds to `delta` the security group changes for the agent of `instance`, which last received the version `told`.
     pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
         if self.groups.ptr_eq(&told.groups) && self.used.get(&instance) == told.used.get(&instance) {
             if !self.members.ptr_eq(&told.members) {
@@ -286,7 +292,7 @@ impl Groups {
         delta.gone_security_groups.extend(gone.map(|id| (*id).to_owned()));
     }
 
-    /// Who joined a group and who left it.
+    /// Returns the addresses that joined or left `group` since the version `told`, or `None` if there are none.
     fn moves(&self, told: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
         let nobody = OrdMap::new();
         let (before, now) =
@@ -296,7 +302,7 @@ impl Groups {
             match (before, now) {
                 (None, _) => joined.push(*address),
                 (_, None) => left.push(*address),
-                // More tasks have it, or fewer.
+                // Only the number of tasks with this address changed, so it is still a member.
                 (Some(_), Some(_)) => {}
             }
         }
@@ -309,7 +315,7 @@ impl Groups {
     }
 }
 
-/// A group that lets in the proxies of all hosts to one port.
+/// Creates the synthetic security group that lets the proxies of all hosts connect to the port encoded in `id`.
 fn port_group(id: &str) -> SecurityGroup {
     let port = id.trim_start_matches(|sign: char| !sign.is_ascii_digit()).parse().ok();
     let protocol = if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp };
@@ -321,7 +327,8 @@ fn nameless(id: &str) -> SecurityGroup {
     SecurityGroup { id: id.to_owned(), name: id.to_owned(), ..SecurityGroup::default() }
 }
 
-/// Counts one more, or one less. What is counted no more is not there.
+/// Increments the count of `value` under `key` if `comes` is true, otherwise decrements it. Entries whose count reaches
+/// 0 are removed.
 pub(super) fn count<K: Ord + Clone, V: Ord + Clone>(
     counts: &mut Counts<K, V>,
     key: K,

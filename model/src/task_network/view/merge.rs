@@ -1,10 +1,10 @@
-//! The agent's side: what it was told, and what it hears of it later.
+//! Merges network deltas into an agent's copy of the task network. Runs on the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1 as pb;
 
-/// Applies the digests of an update. 0 removes one.
+/// Applies the `changed` digests of an update to `known`. A value of 0 removes the digest.
 pub fn merge_digests<K: Ord + Clone>(known: &mut BTreeMap<K, u64>, changed: &BTreeMap<K, u64>) {
     for (part, digest) in changed {
         match digest {
@@ -14,7 +14,7 @@ pub fn merge_digests<K: Ord + Clone>(known: &mut BTreeMap<K, u64>, changed: &BTr
     }
 }
 
-/// Brings what is known up to date with what changed of it.
+/// Applies `delta` to `known`, the agent's copy of the task network.
 pub fn merge(known: &mut pb::FleetNetwork, delta: pb::FleetNetworkDelta) {
     known.generation = delta.generation;
     if delta.replaces_peers {

@@ -16,9 +16,9 @@ use crate::ec2::network::{Addressing, Place};
 const OWN: &str = "own";
 const PEERS: &str = "peers";
 const LAYOUT: &str = "layout";
-/// Followed by the id of a security group.
+/// The prefix of a security group's digest key. The group id follows it.
 const GROUP: &str = "g/";
-/// Followed by two hexadecimal digits.
+/// The prefix of a digest key for VPC tasks. The first two hexadecimal digits of their task ids follow it.
 const TASKS: &str = "t/";
 
 pub(super) fn hash_of_place(place: &Place) -> u64 {
@@ -29,7 +29,8 @@ pub(super) fn hash_of_place(place: &Place) -> u64 {
 // === impl Fleet ===
 
 impl Fleet {
-    /// What an agent needs that has a network with these digests. None when its tasks have no addresses.
+    /// Returns the update for a reconnecting agent, given the digests of the network that it has. Returns `None` if its
+    /// instance has no address block for tasks.
     pub fn resume(
         &self,
         known: &BTreeMap<String, u64>,
@@ -70,7 +71,7 @@ impl Fleet {
         Some(News::Delta(delta))
     }
 
-    /// Adds the digests of the parts that an update from [`Self::news`] changes.
+    /// Adds to an update from [`Self::news`] the new digests of the network parts that it changes.
     pub fn add_digests(&self, news: &mut News, region: Option<&Region>, instance: InstanceId) {
         let delta = match news {
             News::Whole(whole) => {

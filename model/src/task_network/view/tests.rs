@@ -1,4 +1,5 @@
-//! Whoever follows has what the state says, and whoever is told the difference has the whole.
+//! Tests that the incrementally updated `Fleet`, and the network that agents build from its deltas, equal a full
+//! recomputation.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ struct World {
     machine: Machine,
     definition: crate::ecs::task_definition::TaskDefinition,
     tasks: Vec<TaskId>,
-    /// Of what was written to the tables without a command.
+    /// The change notifications for edits made directly to the tables, without a command.
     changes: Vec<Change>,
 }
 
@@ -36,7 +37,7 @@ impl World {
         Self { machine, definition, tasks: Vec::new(), changes: Vec::new() }
     }
 
-    /// Registers an instance, or says that it is elsewhere now.
+    /// Registers a container instance, or re-registers it with another address and public key.
     fn place(&mut self, number: u64, host: u8, key: u8) {
         let mut instance = fixture::instance(number.into(), "a", 1024, 1024);
         instance.version = self.machine.revision + 1;
@@ -70,7 +71,7 @@ impl World {
         self.apply(Command::PutSecurityGroup(Box::new(group)));
     }
 
-    /// Puts a load balancer into some group, or into none.
+    /// Puts the load balancer into a random security group, or into none.
     fn balance(&mut self, dice: &mut Dice) {
         let known = self.machine.state.elb().balancers().next().map_or(0, |known| known.generation);
         let group = dice.percent(80).then(|| format!("sg-{}", dice.below(GROUPS) + 1));
@@ -84,7 +85,7 @@ impl World {
         self.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
     }
 
-    /// Creates a VPC with a subnet.
+    /// Creates a subnet in one of two VPCs.
     fn put_subnet(&mut self, dice: &mut Dice) {
         let number = u8::try_from(dice.below(2)).expect("it is small");
         let cidr = Block::around(Ipv4Addr::new(10, number + 1, 0, 0), 24);
@@ -95,7 +96,7 @@ impl World {
         self.changes.push(Change::Vpc);
     }
 
-    /// Changes whether a service is registered, and adds or removes one of its tasks in a VPC.
+    /// Randomly sets whether a service has a service registry, and adds or removes one of its tasks in a VPC.
     fn change_service(&mut self, dice: &mut Dice) {
         let (state, on) = (&mut self.machine.state, dice.below(INSTANCES) + 1);
         let mut service = fixture::service(&format!("s{}", dice.below(2)), 1, &self.definition.key);
@@ -135,7 +136,7 @@ impl World {
         }
     }
 
-    /// What is refused changes nothing, here as elsewhere.
+    /// Applies a command and ignores the result: a rejected command changes nothing.
     fn apply(&mut self, command: Command) {
         let _refused_or_not = self.machine.apply(command);
     }
@@ -164,7 +165,7 @@ impl World {
         }
     }
 
-    /// A task gets an address, which another had perhaps, or ends.
+    /// Reports a random task as stopped, or as having an address that another task may also have.
     fn report(&mut self, dice: &mut Dice) {
         let there: Vec<TaskId> =
             self.tasks.iter().copied().filter(|id| self.machine.state.task(*id).is_some()).collect();
@@ -180,7 +181,7 @@ impl World {
     }
 }
 
-/// What an agent knows, whatever the order in which it heard it.
+/// Normalises a network for comparison, so that the order in which an agent received updates does not matter.
 fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
     message.generation = 0;
     message.digests.clear();
@@ -194,7 +195,7 @@ fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
     message
 }
 
-/// An agent and what its session last told it.
+/// A simulated agent, with the `Fleet` version that its session last sent to it.
 #[derive(Default)]
 struct Agent {
     told: Option<Fleet>,
@@ -250,13 +251,13 @@ proptest! {
             fleet.follow(&world.machine.state, world.machine.revision, &std::mem::take(&mut world.changes));
             let expected = Fleet::of(&world.machine.state, addressing);
             prop_assert!(fleet.is_same(&expected), "{fleet:?}\nand not\n{expected:?}");
-            // Some hear of everything, some of several changes at once.
+            // Update only some agents in each step, so that the others later receive several changes at once.
             let hearing: Vec<u64> = (1..=INSTANCES).filter(|_| dice.percent(50)).collect();
             for number in hearing {
                 let id = InstanceId::new(number.into());
                 let agent = agents.entry(id).or_default();
                 if dice.percent(30) {
-                    // It reconnects to another controller.
+                    // The agent reconnects to another controller.
                     agent.told = None;
                     agent.hear(&expected, id);
                 } else {
@@ -264,7 +265,7 @@ proptest! {
                 }
                 if let Some(whole) = expected.whole(None, id) {
                     prop_assert_eq!(agent.knows.clone().map(sorted), Some(sorted(whole)));
-                    // A reconnect now brings nothing, but for peers that it cannot reach.
+                    // An immediate reconnect transfers nothing, except the digest of peers that the agent cannot reach.
                     let digests = agent.knows.clone().unwrap_or_default().digests;
                     let Some(News::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
                     prop_assert!(again.digests.keys().all(|part| part == "peers"), "{again:?}");

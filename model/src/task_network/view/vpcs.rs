@@ -1,7 +1,7 @@
 //! The VPCs of a region as agents need them: subnets, the ports that proxies serve, and tasks.
 //!
-//! An agent hears of all tasks of the VPCs that its own tasks are in. Of other VPCs it hears only of the tasks that its proxy
-//! or a client that resolved a name may connect to, because each of those needs a route.
+//! An agent receives all tasks of the VPCs that its own tasks are in. From other VPCs it receives only the tasks that
+//! its proxy, or a client that resolved a DNS name, may connect to, because each of those tasks needs a route.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -26,27 +26,29 @@ use crate::elbv2::{LoadBalancer, TargetGroup};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
-/// See the module.
+/// The subnets, listeners and tasks of one region's VPCs, maintained incrementally for agents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
-    /// The tables of the state that this was computed from.
+    /// The state's VPC resources as of the last update, retained like the next two tables to detect changes.
     resources: OrdMap<String, Arc<Resource>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
     target_groups: OrdMap<String, Arc<TargetGroup>>,
     layout: Arc<pb::VpcLayout>,
     layout_digest: u64,
-    /// The services whose tasks are reached from other VPCs, with their Service Connect listeners.
+    /// The services whose tasks are reachable from other VPCs, with their Service Connect listeners.
     served: OrdMap<ServiceKey, Vec<pb::VpcListener>>,
-    /// Addresses that were registered by hand as targets of load balancers.
+    /// The IP addresses that were manually registered as load balancer targets.
     targets: Arc<BTreeSet<Ipv4Addr>>,
     tasks: OrdMap<TaskId, Part>,
-    /// The checksums of tasks by VPC, and by the first byte of their ids. Those that every host has to know count for [`SERVED`].
+    /// Checksums of the tasks, keyed by VPC id and by the first byte of the task id. Tasks that are sent to every host
+    /// are counted under [`SERVED`].
     sums: OrdMap<String, OrdMap<u8, u64>>,
-    /// The VPCs that tasks of each instance are in.
+    /// For each container instance, the VPCs that its tasks are in.
     used: Counts<InstanceId, String>,
 }
 
-/// The id of the default VPC, all of whose tasks every host has to know.
+/// The checksum key for tasks that are sent to every host. It equals the default VPC's id in agent messages, since all
+/// tasks of that VPC are sent to every host.
 const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -54,16 +56,16 @@ struct Part {
     instance: InstanceId,
     interface: Arc<Interface>,
     address: Option<Ipv4Addr>,
-    /// Its instance's block, if its address is not in it.
+    /// The address block of the task's container instance, set if the task's own address is outside that block.
     via: Option<Block>,
-    /// Every host has to know it.
+    /// Whether the task must be sent to every host, not only to hosts with tasks in its VPC.
     is_served: bool,
 }
 
 // === impl Vpcs ===
 
 impl Vpcs {
-    /// Those of a region.
+    /// Computes the VPC view of a region from scratch.
     pub(super) fn of(region: &State) -> Self {
         let mut vpcs = Self::default();
         vpcs.follow_resources(region);
@@ -71,7 +73,7 @@ impl Vpcs {
         vpcs
     }
 
-    /// Follows subnets, load balancers and their targets. Returns whether it matters.
+    /// Applies changes to subnets, load balancers and their targets. Returns whether agents are affected.
     pub(super) fn follow_resources(&mut self, region: &State) -> bool {
         let is_same = self.resources.ptr_eq(&region.vpcs.resources);
         let mut is_changed = false;
@@ -97,7 +99,7 @@ impl Vpcs {
         is_changed
     }
 
-    /// Follows a service that changed. Returns whether it matters.
+    /// Updates the view for a service that changed. Returns whether agents are affected.
     pub(super) fn follow_service(&mut self, region: &State, key: &ServiceKey) -> bool {
         let listeners = |vpcs: &Self| vpcs.served.get(key).cloned().unwrap_or_default();
         let before = listeners(self);
@@ -138,7 +140,8 @@ impl Vpcs {
         let now: BTreeSet<Ipv4Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
         let changed = &now ^ self.targets.as_ref();
         self.targets = Arc::new(now);
-        // Only a task with an address from its subnet is served for being a target.
+        // Being a target only makes a task visible to all hosts if its address is from its subnet, so the index of
+        // those addresses is enough.
         let index = &region.index.tasks_by_address;
         let holders =
             changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
@@ -146,14 +149,14 @@ impl Vpcs {
         !changed.is_empty()
     }
 
-    /// Follows several tasks.
+    /// Calls [`Self::follow`] for each of `tasks`.
     pub(super) fn follow_all<'a>(&mut self, region: &State, tasks: impl Iterator<Item = &'a Arc<Task>>) {
         for task in tasks {
             self.follow(region, task.id);
         }
     }
 
-    /// Follows a task that changed. Returns whether it matters.
+    /// Updates the view for a task that changed. Returns whether agents are affected.
     pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
         let part = self.part(region, id);
         if self.tasks.get(&id) == part.as_ref() {
@@ -188,26 +191,26 @@ impl Vpcs {
         self.layout_digest
     }
 
-    /// The tasks that an instance has to know and whose ids begin with a byte.
+    /// Returns the VPC tasks that the agent of `instance` needs and whose ids start with `byte`.
     pub(super) fn tasks_from(&self, byte: u8, instance: InstanceId) -> impl Iterator<Item = pb::VpcTask> {
         let from = self.tasks.range(TaskId::new(u128::from(byte) << 120)..).map(|(id, _)| *id);
         let ids = from.take_while(move |id| id.number().to_be_bytes()[0] == byte);
         ids.filter_map(move |id| self.shown(id, instance))
     }
 
-    /// Their digest; 0 if there are none.
+    /// Returns the digest of the tasks that [`Self::tasks_from`] returns, or 0 if there are none.
     pub(super) fn tasks_digest(&self, byte: u8, instance: InstanceId) -> u64 {
         let vpc_ids = self.used_by(instance).map(String::as_str).filter(|id| *id != SERVED).chain([SERVED]);
         vpc_ids.filter_map(|id| self.sums.get(id)?.get(&byte).copied()).fold(0, u64::wrapping_add)
     }
 
-    /// Adds all that an instance has to know.
+    /// Adds to `network` the VPC layout and all VPC tasks that the agent of `instance` needs.
     pub(super) fn add_whole(&self, instance: InstanceId, network: &mut pb::FleetNetwork) {
         network.vpcs = Some((*self.layout).clone());
         network.vpc_tasks = self.tasks.keys().filter_map(|id| self.shown(*id, instance)).collect();
     }
 
-    /// Adds what an instance has to hear that was told what `told` says.
+    /// Adds to `delta` the VPC changes for the agent of `instance`, which last received the version `told`.
     pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
         if self.layout_digest != told.layout_digest {
             delta.vpcs = Some((*self.layout).clone());
@@ -240,7 +243,8 @@ impl Vpcs {
     fn part(&self, region: &State, id: TaskId) -> Option<Part> {
         let task = region.task(id).filter(|task| !task.is_stopped())?;
         let interface = Arc::clone(task.scheduling.interface.as_ref()?);
-        // An agent takes another address if the chosen one would hide something that its host needs.
+        // Prefer the observed address: an agent picks another address if the assigned one would shadow an address that
+        // its host needs.
         let address = task.observed.address.or_else(|| interface.address());
         let place = region.instance(task.instance).and_then(|instance| instance.network);
         let via =
@@ -248,7 +252,8 @@ impl Vpcs {
         let service = task.service().and_then(|key| region.service(&key));
         let is_found = service.is_some_and(|service| is_served(service));
         let is_target = address.is_some_and(|address| self.targets.contains(&address));
-        // Any task of the default VPC may have a rule that names a created subnet of it.
+        // Tasks of the default VPC go to every host, because any task in that VPC may have a rule that refers to one of
+        // its user-created subnets.
         let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
         Some(Part { instance: task.instance, interface, address, via, is_served })
     }
@@ -267,7 +272,7 @@ impl Part {
     }
 }
 
-/// Whether proxies, or clients that resolved a name, connect to its tasks.
+/// Returns whether proxies, or clients that resolved a DNS name, connect to the service's tasks.
 fn is_served(service: &Service) -> bool {
     service.is_balanced()
         || service.is_connected()
@@ -275,7 +280,7 @@ fn is_served(service: &Service) -> bool {
         || !service.task_sets.is_empty()
 }
 
-/// Agents know the default VPC by an empty id.
+/// Returns the id of a VPC in messages to agents, where the default VPC has an empty id.
 fn wire_id(region: &State, vpc_id: &str) -> String {
     if vpc_id == vpc::default_vpc_id(region) { String::new() } else { vpc_id.to_owned() }
 }

@@ -1,7 +1,8 @@
-//! Task definitions that real projects deploy to ECS: each registers, or is refused for the reason that ECS has.
+//! Tests with task definitions that real projects deploy to ECS. Each must register, or be rejected for the same reason
+//! as on ECS.
 //!
-//! Some of them were described by ECS before they were published, with the attributes and launch types that it
-//! computed: ours must be the same.
+//! Some fixtures are output of DescribeTaskDefinition, and include the attributes and launch types that ECS computed.
+//! Berth must compute the same.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use serde_json::Value as Json;
 
 use super::json::try_message;
 use super::world::World;
-/// Members of a described task definition that RegisterTaskDefinition does not take; deploy tools leave them out.
+/// The fields of a described task definition that RegisterTaskDefinition does not accept. Deploy tools strip them.
 const DESCRIBED: [&str; 9] = [
     "taskDefinitionArn",
     "revision",
@@ -25,17 +26,17 @@ const DESCRIBED: [&str; 9] = [
     "deleteRequestedAt",
 ];
 
-/// What is refused, and how. `schema` are those that no client library would send: a member or a value that the API
-/// does not have.
+/// The fixtures that must be rejected, with the expected error. `schema` marks requests that no client library would
+/// send, because they use a field or value that the API lacks.
 const REFUSED: [(&str, &str); 14] = [
     ("006", "schema: containerPort: \"3000\" is not one"),
-    // Placeholders for a tool to fill in.
+    // These fixtures have a placeholder as their image, for a deploy tool to fill in.
     ("013", "ClientException: Container.image contains invalid characters."),
     ("039", "ClientException: Container.image contains invalid characters."),
     ("113", "ClientException: Container.image contains invalid characters."),
     ("144", "ClientException: Container.image contains invalid characters."),
     ("145", "ClientException: Container.image contains invalid characters."),
-    // The image is added by the deploy action.
+    // This fixture has no image, because the project's deploy action adds it.
     ("062", "ClientException: Container.image should not be null or empty."),
     (
         "019",
@@ -72,14 +73,14 @@ fn fixtures() -> Vec<(String, Json)> {
     files.into_iter().map(read).collect()
 }
 
-/// The request that a deploy tool makes of a file.
+/// Converts a fixture into the request that a deploy tool would send, without the read-only fields.
 fn request(json: &Json) -> Result<pb::RegisterTaskDefinitionRequest, String> {
     let mut members = json.as_object().expect("an object").clone();
     members.retain(|name, _| !DESCRIBED.contains(&name.as_str()));
     try_message(&Json::Object(members))
 }
 
-/// Every request that the files make and the schema can read.
+/// Returns the requests of all fixtures that conform to the API schema.
 pub(super) fn requests() -> Vec<pb::RegisterTaskDefinitionRequest> {
     fixtures().iter().filter_map(|(_, json)| request(json).ok()).collect()
 }
@@ -139,7 +140,7 @@ fn are_compatible_with_the_launch_types_that_ecs_listed() {
         let computed: BTreeSet<&str> =
             definition.definition.compatibilities().map(AwsName::aws_name).collect();
         let recorded: BTreeSet<&str> = recorded.iter().filter_map(Json::as_str).collect();
-        // EXTERNAL and MANAGED_INSTANCES came after some of the files were written.
+        // ECS added EXTERNAL and MANAGED_INSTANCES after some of the fixtures were recorded.
         let newer = BTreeSet::from(["EXTERNAL", "MANAGED_INSTANCES"]);
         assert!(computed.is_superset(&recorded), "{name}: {computed:?} {recorded:?}");
         assert!(

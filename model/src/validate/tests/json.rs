@@ -1,4 +1,4 @@
-//! From AWS JSON to messages of the schema, for tests: a walk over the descriptor.
+//! Converts AWS JSON to protobuf messages for tests, by walking the message descriptors.
 #![allow(clippy::wildcard_enum_match_arm, reason = "descriptors have kinds that the ECS API does not use")]
 
 use std::sync::LazyLock;
@@ -12,28 +12,28 @@ use serde_json::Value as Json;
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the schema"));
 
-/// The message type of this name in the ECS package.
+/// Returns the descriptor of the message type `name` in the ECS package.
 pub(super) fn descriptor(name: &str) -> MessageDescriptor {
     POOL.get_message_by_name(&format!("berth.ecs.v1.{name}")).expect("a message of the schema")
 }
 
-/// The message that this JSON spells.
+/// Converts AWS JSON to a message of type `M`. Panics if the JSON does not match the schema.
 pub(crate) fn message<M: Message + Default>(json: &Json) -> M {
     try_message(json).expect("JSON of this message")
 }
 
-/// The same, or what is wrong with the JSON.
+/// Converts AWS JSON to a message of type `M`, or returns a description of the mismatch with the schema.
 pub(super) fn try_message<M: Message + Default>(json: &Json) -> Result<M, String> {
     let name = std::any::type_name::<M>().replace("berth_proto", "berth").replace("::", ".");
     Ok(typed(&dynamic(&POOL.get_message_by_name(&name).expect("a message of the schema"), json)?))
 }
 
-/// The typed message of a dynamic one.
+/// Converts a dynamic message to the generated type `M`.
 pub(super) fn typed<M: Message + Default>(message: &DynamicMessage) -> M {
     M::decode(message.encode_to_vec().as_slice()).expect("the same schema")
 }
 
-/// Walks an object.
+/// Converts a JSON object to a dynamic message of type `kind`.
 pub(super) fn dynamic(kind: &MessageDescriptor, json: &Json) -> Result<DynamicMessage, String> {
     let object = json.as_object().ok_or_else(|| format!("{}: not an object", kind.name()))?;
     let mut message = DynamicMessage::new(kind.clone());

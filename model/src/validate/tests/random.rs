@@ -1,4 +1,5 @@
-//! Whatever is sent, validation answers; what it admits, it admits again as it was described.
+//! Property tests: validation never panics on arbitrary input, and an accepted task definition can be registered again
+//! from its description.
 #![allow(clippy::wildcard_enum_match_arm, reason = "descriptors have kinds that the ECS API does not use")]
 
 use berth_proto::agent::v1 as agent;
@@ -19,7 +20,7 @@ use crate::ec2::network::Addressing;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::validate::{cluster, container_instance, report, service, task, task_definition};
 
-/// Texts that mean something somewhere, and some that mean nothing anywhere.
+/// Sample strings for random requests: values that are meaningful in some field, and some that are invalid everywhere.
 const TEXTS: [&str; 28] = [
     "",
     "web",
@@ -51,10 +52,10 @@ const TEXTS: [&str; 28] = [
     "\u{0}\u{ffff}",
 ];
 const NUMBERS: [i64; 14] = [0, 1, -1, 2, 5, 6, 80, 100, 128, 256, 300, 65_535, 65_536, i64::MAX];
-/// How deep messages nest before only scalars are set.
+/// The maximum nesting depth of generated messages. At this depth only scalar fields are set.
 const DEPTH: u32 = 5;
 
-/// Fills messages from a seed.
+/// A seeded generator of random messages.
 struct Chaos(Ids);
 
 impl Chaos {
@@ -82,7 +83,8 @@ impl Chaos {
     }
 
     fn field(&mut self, field: &FieldDescriptor, depth: u32) -> Option<Value> {
-        // The maps of the ECS API have texts for values; those of google.protobuf do not, and nobody reads them.
+        // Skip maps outside the ECS package: only ECS maps have string values, and validation never reads those of
+        // `google.protobuf`.
         if field.is_map() && field.parent_message().package_name() != "berth.ecs.v1" {
             return None;
         }
@@ -121,7 +123,7 @@ impl Chaos {
         })
     }
 
-    /// Changes one member somewhere in a message that is there.
+    /// Sets one random field, at any depth of an existing message, to a random value.
     fn disturb(&mut self, message: &mut DynamicMessage, depth: u32) {
         let fields: Vec<FieldDescriptor> = message.descriptor().fields().collect();
         let at = usize::try_from(self.below(u64::try_from(fields.len()).expect("few"))).expect("few");
@@ -148,7 +150,7 @@ impl Chaos {
     }
 }
 
-/// A definition as DescribeTaskDefinition shows it, made into a request again.
+/// Converts a task definition, as DescribeTaskDefinition returns it, back into a registration request.
 fn as_request(definition: &TaskDefinition) -> pb::RegisterTaskDefinitionRequest {
     let described = definition.definition.to_owned_message();
     pb::RegisterTaskDefinitionRequest {
@@ -175,7 +177,8 @@ fn as_request(definition: &TaskDefinition) -> pb::RegisterTaskDefinitionRequest 
     }
 }
 
-/// Registers a request and, if it is admitted, what was described of it; says whether it was admitted.
+/// Registers `request`. If it is accepted, checks that registering its description gives an identical definition.
+/// Returns whether it was accepted.
 fn registers_again(world: &mut World, request: &pb::RegisterTaskDefinitionRequest) -> bool {
     let admission = world.admission();
     let Ok((first, command)) = task_definition::register(request, &world.state, &admission) else {

@@ -1,4 +1,4 @@
-//! A state to validate against: built with commands, as the real one is.
+//! A test state to validate requests against. It is built by applying commands, like a real state.
 
 use berth_proto::ecs::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -13,7 +13,7 @@ use crate::elbv2::address::Pool;
 use crate::state::{Installation, invariant};
 use crate::validate::Admission;
 
-/// Attributes that an agent with Docker offers.
+/// The capability attributes that an agent with Docker advertises.
 const ATTRIBUTES: [&str; 9] = [
     "com.amazonaws.ecs.capability.docker-remote-api.1.17",
     "com.amazonaws.ecs.capability.docker-remote-api.1.18",
@@ -28,15 +28,15 @@ const ATTRIBUTES: [&str; 9] = [
 
 pub(crate) struct World {
     pub(crate) state: Installation,
-    /// Addresses that load balancers may get.
+    /// The pool of virtual IPs for load balancers.
     pub(crate) pool: Pool,
-    /// Whether there is an ACME server.
+    /// Whether an ACME server is configured.
     pub(crate) has_issuer: bool,
     ids: Ids,
 }
 
 impl World {
-    /// The cluster `default`, without instances.
+    /// Creates a state with the cluster `default` and no container instances.
     pub(crate) fn new() -> Self {
         let mut world = Self {
             state: Installation::default(),
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    /// Applies a command that changes something.
+    /// Applies a command, and panics if it is rejected.
     pub(crate) fn apply(&mut self, command: Command) -> Outcome {
         self.try_apply(command).expect("applied")
     }
@@ -82,7 +82,7 @@ impl World {
         self.apply(command);
     }
 
-    /// An instance of a cluster with 1024 CPU units and 1024 MiB.
+    /// Registers a container instance with 1024 CPU units and 1024 MiB in `cluster`.
     pub(crate) fn instance(&mut self, cluster: &str) -> InstanceId {
         let mut admission = self.admission();
         let attributes: Vec<Json> = ATTRIBUTES.iter().map(|name| json!({"name": name})).collect();
@@ -121,7 +121,7 @@ impl World {
         self.try_register(request).expect("a task definition")
     }
 
-    /// A task definition `web` with one container `web` of 100 MiB.
+    /// Registers a task definition `web` with one container `web` of 100 MiB.
     pub(crate) fn web(&mut self) -> TaskDefinitionKey {
         self.register(&json!({
             "family": "web",
@@ -130,7 +130,7 @@ impl World {
     }
 }
 
-/// A row of a table: the exception and the text that a request is refused with, or nothing.
+/// Formats a validation result for table-driven tests: `ok`, or the exception name and message.
 pub(crate) fn verdict<T>(result: Result<T, ApiError>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
@@ -138,7 +138,8 @@ pub(crate) fn verdict<T>(result: Result<T, ApiError>) -> String {
     }
 }
 
-/// The JSON with the members of `changes` in it, recursively; a list in `changes` replaces the list, null takes away.
+/// Returns `base` with the fields of `changes` merged in recursively. A list in `changes` replaces the whole list, and
+/// `null` unsets a field.
 pub(crate) fn with(base: &Json, changes: Json) -> Json {
     match (base, changes) {
         (Json::Object(base), Json::Object(changes)) => {

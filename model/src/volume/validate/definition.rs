@@ -5,18 +5,21 @@ use berth_proto::ecs::v1 as pb;
 use crate::core::error::ApiError;
 use crate::volume::{Claim, Source};
 
-/// A label of a `dockerVolumeConfiguration`. Its value is the name of the persistent volume.
+/// The `dockerVolumeConfiguration` label that makes a volume persistent. Its value is the name of the persistent
+/// volume.
 const VOLUME_LABEL: &str = "berth.volume";
-/// The same as a container's label, followed by the volume's name in the definition. Host paths have no labels of their own.
+/// The prefix of a container label that makes a volume persistent. The volume's name in the task definition follows it.
+/// Needed because host path volumes cannot have labels.
 const CONTAINER_LABEL: &str = "berth.volume.";
 const NAME_LENGTH: usize = 255;
 
-/// Whether a label key is one of these. All other keys that begin with `berth.` are reserved for agents.
+/// Returns whether a label key declares a persistent volume. All other keys that begin with `berth.` are reserved for
+/// agents.
 pub(crate) fn is_label(key: &str) -> bool {
     key == VOLUME_LABEL || key.starts_with(CONTAINER_LABEL)
 }
 
-/// The persistent volumes that a definition mounts.
+/// Returns the persistent volumes that a task definition mounts.
 pub(crate) fn claims(definition: &pb::TaskDefinition) -> Result<Vec<Claim>, ApiError> {
     let of_volumes = definition.volumes.iter().filter_map(|volume| {
         Some((volume.name(), volume.docker_volume_configuration.as_ref()?.labels.get(VOLUME_LABEL)?))

@@ -1,4 +1,4 @@
-//! What a service or a task may ask of volumes when it is launched.
+//! Validates the volume settings that a service or a task is launched with.
 //!
 //! A `configuredAtLaunch` volume is a local Docker volume. EBS's performance settings have no effect on it.
 

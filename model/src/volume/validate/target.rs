@@ -1,4 +1,5 @@
-//! Choosing the instance that volumes move to. It must be able to run all of their services.
+//! Chooses the container instance to which volumes move. The instance must be able to run all services that use the
+//! volumes.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,11 @@ use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::State;
 use crate::volume::{CAPABILITY, view};
 
-/// Chooses targets for several moves, each counting the tasks of those before it.
+/// Chooses target instances for a series of volume moves. Each choice accounts for the resources that earlier choices
+/// reserved.
 pub(super) struct Targets<'a> {
     view: &'a State,
-    /// The instances that the volumes leave.
+    /// The instances that the volumes are leaving, which cannot be targets.
     excluded: &'a [InstanceId],
     held: BTreeMap<InstanceId, Requirements>,
 }
@@ -28,7 +30,8 @@ impl<'a> Targets<'a> {
         Self { view, excluded, held: BTreeMap::new() }
     }
 
-    /// The wanted instance if it fits, or without one the fitting instance with the most free memory.
+    /// Returns the requested instance if the services fit on it. If none is requested, returns the instance with the
+    /// most free memory on which they fit.
     pub(super) fn choose(
         &mut self,
         cluster: &ClusterName,
@@ -61,7 +64,7 @@ impl<'a> Targets<'a> {
         Ok(id)
     }
 
-    /// What the instance would hold with the tasks of these services.
+    /// Returns the resources that would be reserved on `instance` after adding the tasks of `services`.
     fn held_with(&self, instance: &ContainerInstance, services: &[&Service]) -> Result<Requirements, Reason> {
         let mut held = self.held.get(&instance.id).unwrap_or(&instance.held).clone();
         let mut add = |facts: &Facts, constraints| {

@@ -1,4 +1,4 @@
-//! Persistent volumes and `atMostOne`, from the request through the planner.
+//! Tests of persistent volumes and `atMostOne`, from request validation through the planner.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Accepted, Admission};
 use crate::volume::{self, Action, Source, Step, Volume, validate};
 
-/// Three instances, the service planner, and agents that obey when they are told to.
+/// A test cluster with three instances, the service planner, and simulated agents that start and stop tasks when the
+/// test calls `obey`.
 struct Cluster {
     machine: Machine,
     requests: World,
@@ -181,7 +182,8 @@ impl Cluster {
     }
 }
 
-/// A definition with shared volumes, each persistent or not.
+/// Returns a task definition with shared Docker volumes. Each entry of `volumes` is a name and whether that volume is
+/// persistent.
 fn definition(family: &str, volumes: &[(&str, bool)]) -> Json {
     let volume = |(name, is_persistent): &(&str, bool)| {
         let labels = if *is_persistent { json!({"berth.volume": name}) } else { json!({}) };

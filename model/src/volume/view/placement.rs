@@ -1,4 +1,4 @@
-//! Where a task with persistent volumes may be placed, and why not elsewhere.
+//! The placement constraints of tasks with persistent volumes, and the reasons why other instances are ruled out.
 
 use crate::core::id::{ClusterName, InstanceId};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
@@ -8,7 +8,7 @@ use crate::state::State;
 use crate::volume::obstacle::Obstacle;
 use crate::volume::{Claim, Volume, view};
 
-/// What the volumes of a task require. It is computed once and checked against many instances.
+/// The placement constraints that a task's volumes impose. Computed once and checked against many instances.
 #[derive(Debug, Default)]
 pub struct Pins(Vec<Pin>);
 
@@ -22,7 +22,7 @@ struct Pin {
 // === impl Pins ===
 
 impl Pins {
-    /// The requirements of these claims, for a task of a service or a standalone one.
+    /// Computes the placement constraints of `claims`. `service` is `None` for a standalone task.
     pub fn new(view: &State, cluster: &ClusterName, service: Option<&Service>, claims: &[Claim]) -> Self {
         let pin = |claim: &Claim| {
             let name = claim.name.clone();
@@ -34,7 +34,8 @@ impl Pins {
                     let of_cluster =
                         || view::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
                     let host = service.and_then(|service| own_copy(view, service, claim)).or_else(of_cluster);
-                    // Without a record there would be nothing to release, so a deregistered host must not block the task.
+                    // The volume has no record yet that a user could release, so a deregistered host must not block the
+                    // task.
                     let is_registered = |id: &InstanceId| {
                         view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
                     };
@@ -54,7 +55,8 @@ impl Pins {
         pins
     }
 
-    /// Sends all further tasks to this instance if none was fixed yet. Returns whether that changed anything.
+    /// Pins the volumes, and so all further tasks, to `host` if none of them has a host yet. Returns whether they were
+    /// pinned.
     pub fn bind(&mut self, host: InstanceId) -> bool {
         let is_unbound = self.is_unbound();
         if is_unbound {
@@ -63,7 +65,7 @@ impl Pins {
         is_unbound
     }
 
-    /// The volumes that keep the task off this instance.
+    /// Returns the volumes that prevent placing the task on `instance`, each with the reason.
     pub fn obstacles<'a>(
         &'a self,
         instance: &'a ContainerInstance,
@@ -104,7 +106,7 @@ fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Cl
     writers.find(|(task, _)| is_leaving(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
 }
 
-/// Whether a task is stopping, or is about to because its service was deleted.
+/// Returns whether a task is stopping, or is about to stop because its service was deleted.
 fn is_leaving(view: &State, task: &Task) -> bool {
     let service = task.service().and_then(|key| view.service(&key));
     task.desired == DesiredStatus::Stopped || service.is_some_and(|it| it.status != ServiceStatus::Active)

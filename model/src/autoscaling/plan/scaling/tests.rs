@@ -1,4 +1,4 @@
-//! Policies and scheduled actions, from the request to the desired capacity.
+//! Tests scaling policies and scheduled actions, from the API request to the resulting desired capacity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ const GROUP: &str = "hosts";
 /// How long a machine takes to join.
 const BOOT: Duration = Duration::from_secs(200);
 
-/// A group whose machines share a load, and a custom metric.
+/// A simulated group whose machines share a load, together with a custom metric.
 struct Fleet {
     log: fixture::Machine,
     samples: Vec<Sample>,
-    /// In percent of one machine.
+    /// The total load, as a percentage of one machine's capacity.
     load: f64,
     queue: Queue,
 }
@@ -49,7 +49,7 @@ fn text(text: &str) -> Option<String> {
 }
 
 impl Fleet {
-    /// With this many warm machines.
+    /// Creates a group with `desired` warmed-up machines.
     fn new(desired: u32) -> Self {
         let mut log = fixture::Machine::new();
         let group = Group { name: GROUP.to_owned(), max: 20, desired, ..Group::default() };
@@ -99,7 +99,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// An alarm that triggers the policy while the queue is above 50.
+    /// Creates the policy, and an alarm that triggers it while the queue metric is above 50.
     fn put_alarm(&mut self, policy: pb::PutScalingPolicyRequest) {
         let request = watch::PutMetricAlarmRequest {
             alarm_name: text("long"),
@@ -117,7 +117,7 @@ impl Fleet {
         self.log.must(put.unwrap().1);
     }
 
-    /// Does what the capacity planner and a driver would.
+    /// Brings the number of machines to the desired capacity, as the capacity planner and a driver would.
     fn follow(&mut self) {
         let (now, desired) = (self.log.now, self.group().desired);
         let machines = &mut self.log.state.asg.machines;
@@ -136,7 +136,7 @@ impl Fleet {
         }
     }
 
-    /// Lets time pass, and returns each new desired capacity.
+    /// Advances the simulation by `seconds`, and returns each new desired capacity.
     fn run(&mut self, seconds: u64) -> Vec<u32> {
         let (end, mut changes) = (self.log.now.plus(Duration::from_secs(seconds)), Vec::new());
         while self.log.now < end {
@@ -242,7 +242,7 @@ fn simple(adjustment: i32) -> pb::PutScalingPolicyRequest {
     }
 }
 
-/// One machine more above the threshold, and three from 20 above it.
+/// Returns a step policy that adds one machine above the threshold, and three from 20 above the threshold.
 fn stepwise() -> pb::PutScalingPolicyRequest {
     let step = |lower, upper, adjustment| application::StepAdjustment {
         metric_interval_lower_bound: Some(lower),
@@ -302,7 +302,7 @@ fn an_alarm_repeats_its_policy_only_after_the_new_machines_are_warm() {
         let mut history = fleet.log.state.cloudwatch().history();
         assert!(!history.any(|item| item.summary.starts_with("Failed")));
     }
-    // Without a cooldown it still acts only once a minute.
+    // Even without a cooldown, an alarm triggers its policy only once a minute.
     let mut fleet = Fleet::new(10);
     fleet.queue = Queue(60.0);
     fleet.put_alarm(pb::PutScalingPolicyRequest { cooldown: Some(0), ..simple(-1) });
@@ -351,7 +351,7 @@ fn scheduled_actions_follow_their_time_zone_and_catch_up_in_order() {
     assert_eq!(fleet.run(395), [0; 0]);
     assert_eq!(fleet.run(5), [5]);
     assert_eq!(fleet.run(300), [2]);
-    // After an outage of 40 days, it is 23:32.
+    // After an outage of 40 days, the local time is 23:32.
     fleet.log.now = fleet.log.now.plus(Duration::from_secs(40 * 86_400 - 180));
     assert_eq!(fleet.run(60), [5]);
     fleet.change(|group| group.suspended.extend(["ScheduledActions".to_owned()]));

@@ -1,4 +1,4 @@
-//! Drivers and machines that fail.
+//! Tests how Auto Scaling groups handle failing drivers and machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Scale-out.
+//! Tests the scale-out of Auto Scaling groups.
 
 use super::{World, says, shape};
 use crate::autoscaling::machine::Phase;

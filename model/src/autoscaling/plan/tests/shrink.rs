@@ -1,4 +1,4 @@
-//! Scale-in, consolidation and instance refreshes.
+//! Tests scale-in, consolidation and instance refreshes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::fixture::{self, Dice};
 use crate::volume::{Source, Volume};
 
-/// Three machines with one small task each.
+/// Creates a group of three machines with one small task each.
 fn sparse() -> World {
     let mut world = World::new();
     world.change(|group| (group.min, group.desired) = (3, 3));
@@ -97,7 +97,7 @@ fn consolidation_starts_replacements_first_and_removes_one_machine_at_a_time() {
 fn no_second_scale_in_starts_while_one_is_open() {
     let mut world = sparse();
     world.cluster.now = world.cluster.now.plus(Duration::from_secs(600));
-    // Agents and the driver do nothing, so the first drain stays open.
+    // The agents and the driver are not simulated here, so the first drain never finishes.
     for _ in 0..60 {
         world.plan();
         world.cluster.now = world.cluster.now.plus(Duration::from_secs(10));

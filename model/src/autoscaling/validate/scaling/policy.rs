@@ -1,4 +1,4 @@
-//! Scaling policies.
+//! Validates requests for the scaling policies of Auto Scaling groups.
 
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ const SIMPLE: &str = "SimpleScaling";
 const STEP: &str = "StepScaling";
 const TRACKING: &str = "TargetTrackingScaling";
 
-/// PutScalingPolicy. It replaces a policy of that name, whose ARN stays. Returns the ARN.
+/// Validates PutScalingPolicy and returns the policy's ARN. An existing policy with the same name is replaced and
+/// retains its ARN.
 pub fn put(
     request: &pb::PutScalingPolicyRequest,
     view: &State,
@@ -73,13 +74,13 @@ pub fn put(
     ))
 }
 
-/// DeletePolicy.
+/// Validates DeletePolicy.
 pub fn delete(request: &pb::DeletePolicyRequest, view: &State) -> Accepted<()> {
     let (group, name, _) = named(request.auto_scaling_group_name(), request.policy_name(), view)?;
     Ok(((), logged(Command::SetPolicy { group: group.to_owned(), name: name.to_owned(), policy: None })))
 }
 
-/// ExecutePolicy. As on AWS, it also works while `AlarmNotification` is suspended.
+/// Validates ExecutePolicy. As on AWS, it also works while `AlarmNotification` is suspended.
 pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Admission) -> Decided<()> {
     let (group, name, policy) = named(request.auto_scaling_group_name(), request.policy_name(), view)?;
     let (scaling, group) = (required("PolicyName", view.asg().scaling.of(group))?, changeable(group, view)?);
@@ -122,7 +123,7 @@ pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Adm
     Ok(((), scaler.scale(name, wanted, "A user request").map(logged)))
 }
 
-/// DescribePolicies.
+/// Returns a page of policies for DescribePolicies.
 pub fn describe(request: &pb::DescribePoliciesRequest, view: &State) -> Listed<pb::ScalingPolicy> {
     let is_among =
         |list: &[String], texts: &[&str]| list.is_empty() || list.iter().any(|one| texts.contains(&&**one));
@@ -162,7 +163,7 @@ fn render(group: &str, name: &str, policy: &Policy, view: &State) -> pb::Scaling
     }
 }
 
-/// The policy that a request names by its ARN, or by its group and its name.
+/// Finds the policy that a request identifies by its ARN, or by its group and name.
 fn named<'a>(
     group: &'a str,
     name: &'a str,
@@ -250,7 +251,8 @@ fn tracking(
     Ok(Tracking { metric, target, out_cooldown, in_cooldown, only_out: given.disable_scale_in() })
 }
 
-/// The group's own CPU and memory metrics are read from the agents' samples, which are newer than CloudWatch's minutes.
+/// Parses a customised metric. The group's own CPU and memory metrics are read from the agents' samples, which are
+/// fresher than CloudWatch's per-minute data.
 fn customized(given: &pb::CustomizedMetricSpecification, group: &str) -> Result<Metric, ApiError> {
     let is_own = matches!(&*given.dimensions, [one] if one.name() == DIMENSION && one.value() == group)
         && given.statistic() == "Average"

@@ -1,4 +1,4 @@
-//! Scheduled actions.
+//! Validates requests for the scheduled actions of Auto Scaling groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
-/// A `StartTime` of "now" is this much in the past at most when it arrives.
+/// How far in the past a `StartTime` may be and still count as "now", to allow for latency and clock skew.
 const SKEW: Duration = Duration::from_secs(60);
 
 /// The actions of a batch that failed.
@@ -25,7 +25,7 @@ pub type Failures = Vec<pb::FailedScheduledUpdateGroupActionRequest>;
 
 type Changes = BTreeMap<String, Option<Action>>;
 
-/// PutScheduledUpdateGroupAction. It replaces an action of that name, whose ARN stays.
+/// Validates PutScheduledUpdateGroupAction. An existing action with the same name is replaced and retains its ARN.
 pub fn put(
     request: &pb::PutScheduledUpdateGroupActionRequest,
     view: &State,
@@ -47,7 +47,8 @@ pub fn put(
     Ok(((), logged(Command::SetActions { group: group.clone(), actions })))
 }
 
-/// BatchPutScheduledUpdateGroupAction. An action that fails does not stop the others.
+/// Validates BatchPutScheduledUpdateGroupAction. An invalid action is reported as a failure and does not affect the
+/// others.
 pub fn put_many(
     request: &pb::BatchPutScheduledUpdateGroupActionRequest,
     view: &State,
@@ -65,14 +66,14 @@ pub fn put_many(
     ))
 }
 
-/// DeleteScheduledAction.
+/// Validates DeleteScheduledAction.
 pub fn delete(request: &pb::DeleteScheduledActionRequest, view: &State) -> Accepted<()> {
     let group = &find(request.auto_scaling_group_name(), view)?.name;
     let actions = Changes::from([(known(request.scheduled_action_name(), group, view)?, None)]);
     Ok(((), logged(Command::SetActions { group: group.clone(), actions })))
 }
 
-/// BatchDeleteScheduledAction.
+/// Validates BatchDeleteScheduledAction. Unknown actions are reported as failures.
 pub fn delete_many(request: &pb::BatchDeleteScheduledActionRequest, view: &State) -> Decided<Failures> {
     let group = &find(request.auto_scaling_group_name(), view)?.name;
     let (mut actions, mut failures) = (Changes::new(), Failures::new());
@@ -88,7 +89,8 @@ pub fn delete_many(request: &pb::BatchDeleteScheduledActionRequest, view: &State
     ))
 }
 
-/// DescribeScheduledActions. The times select by the next run, unless names are given.
+/// Returns a page of actions for DescribeScheduledActions. `StartTime` and `EndTime` filter on each action's next run,
+/// and are ignored if names are given.
 pub fn describe(
     request: &pb::DescribeScheduledActionsRequest,
     view: &State,
@@ -118,7 +120,7 @@ pub fn describe(
     Ok(Page { items: items.collect(), next_token: page.next_token })
 }
 
-/// Checks an action and adds it to the changes.
+/// Validates one scheduled action and adds it to `changes`.
 fn add(
     request: &pb::ScheduledUpdateGroupActionRequest,
     group: &str,
@@ -153,7 +155,8 @@ fn add(
     Ok(())
 }
 
-/// As on AWS, an action with both runs at its `StartTime` and then by its `Recurrence`.
+/// Returns when a scheduled action first runs. As on AWS, an action with both a `StartTime` and a `Recurrence` runs at
+/// its start time and then on its recurrence.
 fn first_run(action: &Action, now: Timestamp) -> Result<Timestamp, ApiError> {
     let spec = &action.spec;
     let [start, end] =
@@ -164,7 +167,8 @@ fn first_run(action: &Action, now: Timestamp) -> Result<Timestamp, ApiError> {
     let schedule = action.schedule().map_err(|mistake| ApiError::invalid(format!("{mistake}.")))?;
     match (start, schedule) {
         (Some(start), _) if now.since(start) <= SKEW => Ok(start),
-        // Terraform sends the original StartTime again with every change.
+        // A recurring action may have a StartTime in the past, because Terraform resends the original StartTime with
+        // every change.
         (_, Some(schedule)) => action.after(&schedule, now).ok_or_else(|| {
             ApiError::invalid(
                 "The action would never run: its Recurrence has no time between now and its EndTime.",
@@ -192,7 +196,7 @@ fn check_sizes(request: &pb::ScheduledUpdateGroupActionRequest) -> Result<(), Ap
     Ok(())
 }
 
-/// The name of the group's action that has this name or ARN.
+/// Resolves the name or ARN of one of the group's scheduled actions to its name.
 fn known(reference: &str, group: &str, view: &State) -> Result<String, ApiError> {
     let mut actions = view.asg().scaling.of(group).into_iter().flat_map(|scaling| &scaling.actions);
     let found = actions

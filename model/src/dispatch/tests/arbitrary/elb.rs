@@ -1,4 +1,4 @@
-//! The same about load balancers, and how tasks stand with them.
+//! Generates arbitrary commands for load balancers, target groups and the target health of tasks.
 
 use berth_proto::elb::v2 as pb;
 

@@ -1,4 +1,4 @@
-//! Commands about parameters and secrets.
+//! Generates arbitrary commands for parameters and secrets.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
 use crate::ssm::parameter::{ParameterType, ParameterVersion};
 use crate::state::State;
 
-/// The next of them.
+/// Returns a random parameter or secret command.
 pub(super) fn command(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
     match dice.below(10) {
         0..=2 => Command::PutParameter(Box::new(parameter(state, now, dice))),

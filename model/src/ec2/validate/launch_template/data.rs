@@ -19,7 +19,7 @@ const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
 /// Source: ECS API, `Attribute`.
 const ATTRIBUTE_LENGTH: usize = 128;
-/// Attributes that only the agent and the machine's group set.
+/// Prefixes of the attributes that only the agent and the machine's Auto Scaling group may set.
 const RESERVED: [&str; 4] = ["ecs.", "com.amazonaws.", "berth.isolation.", "berth.capacity-provider"];
 
 /// Checks the contents of a version, and returns the settings in its user data.
@@ -53,17 +53,17 @@ pub(super) fn check(data: &pb::LaunchTemplateData, view: &State) -> Result<Setti
     Ok(settings)
 }
 
-/// The bytes that it takes in the state.
+/// Returns the encoded size of the template data in the state, in bytes.
 pub(super) fn size(data: &pb::LaunchTemplateData) -> usize {
     data.written().len()
 }
 
-/// Takes each top-level field that is not given from the source version.
+/// Fills each top-level field that the request omits with the value from the source version.
 pub(super) fn inherit(
     given: pb::LaunchTemplateData,
     mut source: pb::LaunchTemplateData,
 ) -> pb::LaunchTemplateData {
-    // Either replaces the other.
+    // `InstanceType` and `InstanceRequirements` are alternatives, so giving one drops both from the source version.
     if given.instance_type.is_some() || given.instance_requirements.is_some() {
         (source.instance_type, source.instance_requirements) = (None, None);
     }
@@ -86,7 +86,7 @@ pub(super) fn inherit(
     )
 }
 
-/// Reads tags. Unlike ECS, EC2 allows any printable character in them.
+/// Validates and collects tags. Unlike ECS, EC2 allows any printable character in them.
 pub(super) fn tags<'a>(
     pairs: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<BTreeMap<String, String>, ApiError> {

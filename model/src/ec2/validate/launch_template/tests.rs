@@ -1,4 +1,4 @@
-//! Launch templates from the request to what a group launches.
+//! Tests of launch templates, from the API request to the machines that an Auto Scaling group launches.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -85,7 +85,7 @@ fn add(world: &mut World, source: Option<&str>, token: &str, data: Data) -> Resu
     commit(world, decided).map(|(_, number)| number)
 }
 
-/// The numbers of the versions that were deleted.
+/// Requests the deletion of versions, and returns the numbers of those that were deleted.
 fn remove(world: &mut World, versions: &[&str]) -> Vec<i64> {
     let versions = versions.iter().map(ToString::to_string).collect();
     let request = pb::DeleteLaunchTemplateVersionsRequest {
@@ -112,7 +112,7 @@ fn store(world: &mut World, group: Group) {
     world.apply(autoscaling::Command::PutGroup(Box::new(group)).into());
 }
 
-/// The shapes and the image that a group launches.
+/// Returns the machine shapes and the image that an Auto Scaling group launches with this template data.
 fn launched(data: Data, overrides: &[&str]) -> Result<String, String> {
     let mut world = World::new();
     let id = put(&mut world, "web", "", data).map_err(|error| error.message)?;

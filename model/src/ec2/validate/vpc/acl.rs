@@ -1,4 +1,4 @@
-//! Network ACLs. Berth does not filter by them, so an entry must allow all traffic.
+//! Validates network ACL requests. Berth does not filter traffic by ACLs, so every entry must allow all traffic.
 
 use berth_proto::ec2::v1 as pb;
 
@@ -9,10 +9,10 @@ use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Acl, AclEntry, Association, Resource, Subnet, Vpc};
 use crate::validate::{Admission, Decided};
 
-/// The number of the entry that ends every ACL and denies the rest.
+/// The rule number of the last entry of every ACL, which denies all remaining traffic.
 pub const LAST_RULE: i32 = 32_767;
 
-/// CreateNetworkAcl.
+/// Validates `CreateNetworkAcl`.
 pub fn create(
     request: &pb::CreateNetworkAclRequest,
     catalog: &Catalog<'_>,
@@ -26,7 +26,7 @@ pub fn create(
     add(acl, request.client_token(), catalog)
 }
 
-/// DeleteNetworkAcl.
+/// Validates `DeleteNetworkAcl`.
 pub fn delete(
     request: &pb::DeleteNetworkAclRequest,
     catalog: &Catalog<'_>,
@@ -35,7 +35,7 @@ pub fn delete(
     remove(vec![acl(request.network_acl_id(), catalog)?.id], catalog)
 }
 
-/// CreateNetworkAclEntry.
+/// Validates `CreateNetworkAclEntry`.
 pub fn create_entry(
     request: &pb::CreateNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
@@ -54,7 +54,7 @@ pub fn create_entry(
     put((), acl, catalog)
 }
 
-/// ReplaceNetworkAclEntry.
+/// Validates `ReplaceNetworkAclEntry`.
 pub fn replace_entry(
     request: &pb::CreateNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
@@ -66,7 +66,7 @@ pub fn replace_entry(
     put((), acl, catalog)
 }
 
-/// DeleteNetworkAclEntry.
+/// Validates `DeleteNetworkAclEntry`.
 pub fn delete_entry(
     request: &pb::DeleteNetworkAclEntryRequest,
     catalog: &Catalog<'_>,
@@ -78,7 +78,7 @@ pub fn delete_entry(
     put((), acl, catalog)
 }
 
-/// ReplaceNetworkAclAssociation: the new id.
+/// Validates `ReplaceNetworkAclAssociation`, and returns the new association id.
 pub fn replace_association(
     request: &pb::ReplaceNetworkAclAssociationRequest,
     catalog: &Catalog<'_>,
@@ -100,7 +100,7 @@ fn acl(id: &str, catalog: &Catalog<'_>) -> Result<Resource<Acl>, ApiError> {
     catalog.get(required("NetworkAclId", id)?)
 }
 
-/// As on AWS, `port_range` and `icmp_type_code` mean nothing for all protocols.
+/// Parses an ACL entry. As on AWS, `port_range` and `icmp_type_code` are ignored when the entry is for all protocols.
 fn entry(request: &pb::CreateNetworkAclEntryRequest) -> Result<AclEntry, ApiError> {
     if !(1..LAST_RULE).contains(&request.rule_number()) {
         return Err(ApiError::invalid(format!("RuleNumber must be between 1 and {}.", LAST_RULE - 1)));

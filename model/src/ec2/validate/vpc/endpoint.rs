@@ -1,4 +1,5 @@
-//! VPC endpoints. They have no effect, so a policy that restricts anything is rejected.
+//! Validates VPC endpoint requests. Endpoints have no effect on traffic, so a policy that restricts anything is
+//! rejected.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +16,17 @@ use crate::ec2::vpc::{Endpoint, Resource, RouteTable, Subnet, Vpc};
 use crate::state::State;
 use crate::validate::{Admission, Decided};
 
-/// The services that have gateway endpoints, and so prefix lists.
+/// The services that have gateway endpoints, and therefore prefix lists.
 pub const GATEWAY_SERVICES: [&str; 2] = ["dynamodb", "s3"];
-/// The policy of an endpoint that was given none.
+/// The default endpoint policy, which allows everything.
 pub const FULL_ACCESS: &str = r#"{"Version":"2008-10-17","Statement":[{"Effect":"Allow","Principal":"*","Action":"*","Resource":"*"}]}"#;
 
-/// The name of a service in this region.
+/// Returns the full endpoint service name in this region, such as `com.amazonaws.us-east-1.s3`.
 pub fn service_name(service: &str, view: &State) -> String {
     format!("com.amazonaws.{}.{service}", view.scope().region)
 }
 
-/// The service that a name such as `com.amazonaws.us-east-1.ecr.api` means.
+/// Extracts the service, such as `ecr.api`, from a full name such as `com.amazonaws.us-east-1.ecr.api`.
 pub fn service<'a>(name: &'a str, view: &State) -> Result<&'a str, ApiError> {
     let is_plain = |text: &&str| {
         (1..=64).contains(&text.len())
@@ -41,7 +42,7 @@ pub fn prefix_list_id(service_name: &str) -> String {
     format!("pl-{:08x}", fnv128(service_name.as_bytes()) & 0xffff_ffff)
 }
 
-/// CreateVpcEndpoint.
+/// Validates `CreateVpcEndpoint`.
 pub fn create(
     request: &pb::CreateVpcEndpointRequest,
     catalog: &Catalog<'_>,
@@ -84,7 +85,7 @@ pub fn create(
     add(new(spec, &request.tag_specifications, catalog, admission)?, request.client_token(), catalog)
 }
 
-/// ModifyVpcEndpoint.
+/// Validates `ModifyVpcEndpoint`.
 pub fn modify(
     request: &pb::ModifyVpcEndpointRequest,
     catalog: &Catalog<'_>,
@@ -95,7 +96,7 @@ pub fn modify(
     put((), endpoint, catalog)
 }
 
-/// DeleteVpcEndpoints: the ids that do not exist.
+/// Validates `DeleteVpcEndpoints`, and returns the requested ids that do not exist.
 pub fn delete(
     request: &pb::DeleteVpcEndpointsRequest,
     catalog: &Catalog<'_>,

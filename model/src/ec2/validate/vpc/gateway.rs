@@ -1,4 +1,4 @@
-//! Internet gateways, NAT gateways and elastic IP addresses.
+//! Validates requests for internet gateways, NAT gateways and elastic IP addresses.
 
 use core::net::Ipv4Addr;
 
@@ -11,7 +11,7 @@ use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Address, InternetGateway, NatGateway, Resource, Subnet, Vpc};
 use crate::validate::{Admission, Decided};
 
-/// CreateInternetGateway.
+/// Validates `CreateInternetGateway`.
 pub fn create_internet(
     request: &pb::CreateInternetGatewayRequest,
     catalog: &Catalog<'_>,
@@ -20,7 +20,7 @@ pub fn create_internet(
     add(new(InternetGateway { vpc_id: None }, &request.tag_specifications, catalog, admission)?, "", catalog)
 }
 
-/// DeleteInternetGateway.
+/// Validates `DeleteInternetGateway`.
 pub fn delete_internet(
     request: &pb::DeleteInternetGatewayRequest,
     catalog: &Catalog<'_>,
@@ -34,7 +34,7 @@ pub fn delete_internet(
     }
 }
 
-/// AttachInternetGateway. The same pair again changes nothing.
+/// Validates `AttachInternetGateway`. Attaching a gateway to the same VPC again changes nothing.
 pub fn attach(
     request: &pb::AttachInternetGatewayRequest,
     catalog: &Catalog<'_>,
@@ -57,7 +57,7 @@ pub fn attach(
     put((), gateway, catalog)
 }
 
-/// DetachInternetGateway.
+/// Validates `DetachInternetGateway`.
 pub fn detach(
     request: &pb::AttachInternetGatewayRequest,
     catalog: &Catalog<'_>,
@@ -75,7 +75,7 @@ pub fn detach(
     put((), gateway, catalog)
 }
 
-/// CreateNatGateway.
+/// Validates `CreateNatGateway`.
 pub fn create_nat(
     request: &pb::CreateNatGatewayRequest,
     catalog: &Catalog<'_>,
@@ -110,7 +110,7 @@ pub fn create_nat(
     add(new(spec, &request.tag_specifications, catalog, admission)?, request.client_token(), catalog)
 }
 
-/// DeleteNatGateway: its id.
+/// Validates `DeleteNatGateway`, and returns the gateway's id.
 pub fn delete_nat(
     request: &pb::DeleteNatGatewayRequest,
     catalog: &Catalog<'_>,
@@ -120,7 +120,7 @@ pub fn delete_nat(
     remove(vec![id.clone()], catalog).map(|((), command)| (id, command))
 }
 
-/// AllocateAddress. The address is from 203.0.113.0/24, which RFC 5737 reserves for documentation.
+/// Validates `AllocateAddress`. The address is from 203.0.113.0/24, which RFC 5737 reserves for documentation.
 pub fn allocate(
     request: &pb::AllocateAddressRequest,
     catalog: &Catalog<'_>,
@@ -130,13 +130,13 @@ pub fn allocate(
     let taken: Vec<Ipv4Addr> = catalog.view.vpcs().all::<Address>().map(|(_, address)| address.ip).collect();
     let all = (1..=254).map(|last| Ipv4Addr::new(203, 0, 113, last));
     let free: Vec<Ipv4Addr> = all.filter(|ip| !taken.contains(ip)).collect();
-    // Concurrent requests seldom choose the same one.
+    // Pick a free address at random, so that concurrent requests rarely choose the same one.
     let at = usize::from(admission.ids.short().to_le_bytes()[0]).checked_rem(free.len());
     let ip = free[at.ok_or_else(|| limit("elastic IP addresses in a region", ADDRESSES))?];
     add(new(Address { ip }, &request.tag_specifications, catalog, admission)?, "", catalog)
 }
 
-/// ReleaseAddress.
+/// Validates `ReleaseAddress`.
 pub fn release(request: &pb::ReleaseAddressRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let id = match request.public_ip() {
         ip if !ip.is_empty() && request.allocation_id().is_empty() => by_ip(ip, catalog)?.id,
@@ -148,7 +148,8 @@ pub fn release(request: &pb::ReleaseAddressRequest, catalog: &Catalog<'_>, _: &m
     }
 }
 
-/// DisassociateAddress. Only NAT gateways have addresses, and they keep them until they are deleted.
+/// Validates `DisassociateAddress`, which never changes anything: only NAT gateways use elastic IP addresses, and they
+/// keep them until they are deleted.
 pub fn disassociate(request: &pb::DisassociateAddressRequest, catalog: &Catalog<'_>) -> Result<(), ApiError> {
     let user = match request.association_id() {
         "" => user_of(&by_ip(required("AssociationId", request.public_ip())?, catalog)?.id, catalog),
@@ -172,13 +173,13 @@ pub fn association_id(nat_gateway_id: &str) -> String {
     nat_gateway_id.replacen("nat", "eipassoc", 1)
 }
 
-/// The NAT gateway that has an address.
+/// Returns the id of the NAT gateway that uses an elastic IP address.
 pub fn user_of<'a>(allocation_id: &str, catalog: &Catalog<'a>) -> Option<&'a str> {
     let mut gateways = catalog.view.vpcs().all::<NatGateway>();
     gateways.find(|(_, it)| it.allocation_id.as_deref() == Some(allocation_id)).map(|(id, _)| id)
 }
 
-/// The elastic IP address with this value.
+/// Looks up an elastic IP address by its public IP.
 pub fn by_ip(ip: &str, catalog: &Catalog<'_>) -> Result<Resource<Address>, ApiError> {
     let found = catalog.all::<Address>().into_iter().find(|address| ip.parse() == Ok(address.spec.ip));
     found.ok_or_else(|| error(Ec2Error::AddressNotFound, format!("Address '{ip:.64}' not found.")))

@@ -1,4 +1,5 @@
-//! Key pairs. They are stored for the stacks that create them, and no machine gets the key.
+//! Validates key pair requests. Key pairs are stored only so that stacks can create them. The key is not installed on
+//! any machine.
 
 use berth_proto::ec2::v1 as pb;
 
@@ -10,10 +11,10 @@ use crate::validate::{Admission, Decided};
 
 /// Source: EC2 API, `ImportKeyPair`.
 const NAME_LENGTH: usize = 255;
-/// Enough for an RSA key of 4,096 bits and a comment.
+/// The maximum size of an imported public key: enough for a 4,096-bit RSA key and a comment.
 const KEY_BYTES: usize = 2_048;
 
-/// ImportKeyPair.
+/// Validates `ImportKeyPair`.
 pub fn import(
     request: &pb::ImportKeyPairRequest,
     catalog: &Catalog<'_>,
@@ -40,7 +41,7 @@ pub fn import(
     add(new(spec, &request.tag_specifications, catalog, admission)?, "", catalog)
 }
 
-/// DeleteKeyPair. As on AWS, it succeeds for a name that does not exist.
+/// Validates `DeleteKeyPair`. As on AWS, it succeeds for a name that does not exist.
 pub fn delete(request: &pb::DeleteKeyPairRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let found = match request.key_pair_id() {
         "" => by_name(required("KeyName", request.key_name())?, catalog).ok(),

@@ -1,4 +1,4 @@
-//! Route tables, their routes and their associations.
+//! Validates requests for route tables, their routes and their associations.
 
 use berth_proto::ec2::v1 as pb;
 
@@ -11,7 +11,7 @@ use crate::ec2::vpc::{
 };
 use crate::validate::{Admission, Decided};
 
-/// CreateRouteTable.
+/// Validates `CreateRouteTable`.
 pub fn create_table(
     request: &pb::CreateRouteTableRequest,
     catalog: &Catalog<'_>,
@@ -26,7 +26,7 @@ pub fn create_table(
     add(table, request.client_token(), catalog)
 }
 
-/// DeleteRouteTable.
+/// Validates `DeleteRouteTable`.
 pub fn delete_table(
     request: &pb::DeleteRouteTableRequest,
     catalog: &Catalog<'_>,
@@ -35,7 +35,7 @@ pub fn delete_table(
     remove(vec![table(request.route_table_id(), catalog)?.id], catalog)
 }
 
-/// CreateRoute. The same route again changes nothing.
+/// Validates `CreateRoute`. Creating an identical route again changes nothing.
 pub fn create(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let (mut table, route) = requested(request, catalog)?;
     match table.spec.routes.iter().find(|known| known.destination == route.destination) {
@@ -53,7 +53,7 @@ pub fn create(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut A
     put((), table, catalog)
 }
 
-/// ReplaceRoute.
+/// Validates `ReplaceRoute`.
 pub fn replace(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let (mut table, route) = requested(request, catalog)?;
     let at = position(&table, route.destination)?;
@@ -61,7 +61,7 @@ pub fn replace(request: &pb::CreateRouteRequest, catalog: &Catalog<'_>, _: &mut 
     put((), table, catalog)
 }
 
-/// DeleteRoute.
+/// Validates `DeleteRoute`.
 pub fn delete(request: &pb::DeleteRouteRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     let mut table = table(request.route_table_id(), catalog)?;
     let destination = destination(request.destination_cidr_block(), request.destination_ipv6_cidr_block())?;
@@ -70,7 +70,8 @@ pub fn delete(request: &pb::DeleteRouteRequest, catalog: &Catalog<'_>, _: &mut A
     put((), table, catalog)
 }
 
-/// AssociateRouteTable: the id of the association. The same pair again changes nothing.
+/// Validates `AssociateRouteTable`, and returns the association id. Associating the same table and subnet again changes
+/// nothing.
 pub fn associate(
     request: &pb::AssociateRouteTableRequest,
     catalog: &Catalog<'_>,
@@ -88,7 +89,7 @@ pub fn associate(
     }
 }
 
-/// DisassociateRouteTable.
+/// Validates `DisassociateRouteTable`.
 pub fn disassociate(
     request: &pb::DisassociateRouteTableRequest,
     catalog: &Catalog<'_>,
@@ -103,7 +104,7 @@ pub fn disassociate(
     put((), subnet, catalog)
 }
 
-/// ReplaceRouteTableAssociation, of a subnet or of the main table: the new id.
+/// Validates `ReplaceRouteTableAssociation` for a subnet or for a VPC's main table, and returns the new association id.
 pub fn replace_association(
     request: &pb::ReplaceRouteTableAssociationRequest,
     catalog: &Catalog<'_>,
@@ -156,7 +157,7 @@ fn requested(
     let table = table(request.route_table_id(), catalog)?;
     let destination = destination(request.destination_cidr_block(), request.destination_ipv6_cidr_block())?;
     let gateway = match (request.gateway_id(), request.nat_gateway_id()) {
-        // AWS accepts a NAT gateway in either member.
+        // AWS accepts a NAT gateway id in either `GatewayId` or `NatGatewayId`.
         (id, "") if id.starts_with("nat-") => catalog.get::<NatGateway>(id)?.id,
         ("", id) if !id.is_empty() => catalog.get::<NatGateway>(id)?.id,
         (id, "") if !id.is_empty() => catalog.get::<InternetGateway>(id)?.id,

@@ -1,4 +1,4 @@
-//! Subnets.
+//! Validates subnet requests.
 
 use berth_proto::ec2::v1 as pb;
 
@@ -9,7 +9,8 @@ use crate::ec2::vpc::{Association, Resource, Subnet, Vpc};
 use crate::ec2::{subnet, zone};
 use crate::validate::{Admission, Decided};
 
-/// CreateSubnet. In the default VPC it may have any CIDR block, because stacks expect AWS's 172.31.0.0/16 there.
+/// Validates `CreateSubnet`. A subnet of the default VPC may have any CIDR block, because stacks expect AWS's
+/// 172.31.0.0/16 there.
 pub fn create(
     request: &pb::CreateSubnetRequest,
     catalog: &Catalog<'_>,
@@ -37,7 +38,8 @@ pub fn create(
     add(subnet, "", catalog)
 }
 
-/// CreateDefaultSubnet. Every listed zone has one, so this is for further letters.
+/// Validates `CreateDefaultSubnet`. Every listed zone already has a default subnet, so this only succeeds for a zone
+/// letter that is not listed.
 pub fn create_default(
     request: &pb::CreateDefaultSubnetRequest,
     catalog: &Catalog<'_>,
@@ -52,12 +54,12 @@ pub fn create_default(
     }
 }
 
-/// DeleteSubnet.
+/// Validates `DeleteSubnet`.
 pub fn delete(request: &pb::DeleteSubnetRequest, catalog: &Catalog<'_>, _: &mut Admission) -> Decided<()> {
     remove(vec![catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?.id], catalog)
 }
 
-/// ModifySubnetAttribute.
+/// Validates `ModifySubnetAttribute`.
 pub fn modify(
     request: &pb::ModifySubnetAttributeRequest,
     catalog: &Catalog<'_>,
@@ -81,7 +83,7 @@ pub fn modify(
     put((), subnet, catalog)
 }
 
-/// The zone that a request gives by name or by id.
+/// Returns the zone that a request specifies by name or by zone id.
 fn zone_of(name: &str, id: &str, catalog: &Catalog<'_>) -> Result<Option<String>, ApiError> {
     let region = &catalog.view.scope().region;
     let found = match (name, id) {

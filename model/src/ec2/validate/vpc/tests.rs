@@ -1,4 +1,5 @@
-//! Zones, routes, races and rule ids. tests/api/clients/vpcs.py covers the operations as clients see them.
+//! Tests of zones, routes, concurrent requests and rule ids. tests/api/clients/vpcs.py covers the operations as clients
+//! see them.
 
 use std::sync::Arc;
 

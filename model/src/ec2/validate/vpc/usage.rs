@@ -1,4 +1,4 @@
-//! The subnets and security groups in the requests of other services.
+//! Checks the subnets and security groups that other services' requests name.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,11 @@ use crate::ec2::view::subnet::zone_name;
 use crate::ec2::view::vpc::subnet;
 use crate::state::State;
 
-/// Checks that subnets and groups are in one VPC, and returns it unless it is the default VPC.
+/// Checks that the subnets and security groups are in one VPC, and returns that VPC's id, or `None` for the default
+/// VPC.
 ///
-/// Ids from elsewhere are ignored. Groups of the default VPC go with any subnet, because Berth's own tools create them there.
+/// Ids that Berth did not issue are ignored. Groups of the default VPC are allowed with any subnet, because Berth's own
+/// tools create them there.
 pub fn check<'a>(
     subnets: impl IntoIterator<Item = &'a str>,
     groups: &[String],
@@ -43,7 +45,8 @@ pub fn check<'a>(
     Ok((!first.is_default_vpc).then_some(first.vpc_id))
 }
 
-/// The zones of subnets of one VPC; `None` if one of them is from elsewhere.
+/// Checks that the subnets are in one VPC, and returns their zones. Returns `None` if Berth did not issue one of the
+/// ids.
 pub fn zones(subnets: &[&str], view: &State) -> Result<Option<BTreeSet<String>>, ApiError> {
     check(subnets.iter().copied(), &[], view)?;
     Ok(subnets.iter().map(|id| zone_name(view, id)).collect())

@@ -1,4 +1,4 @@
-//! Which address a task gets, and which agents hear of it.
+//! Tests of which address a task gets, and which agents are sent that address.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::ecs::command::StartTasks;
 use crate::fixture::{self, Machine};
 use crate::task_network::view::{Fleet, News, merge};
 
-/// Two hosts in 192.168.0.0/24, an old one, and VPCs with one subnet each.
+/// Returns a state machine with two hosts in 192.168.0.0/24, a host with an old agent, and several VPCs with one subnet
+/// each.
 fn machine() -> Machine {
     let mut machine = Machine::new();
     machine.define(&fixture::definition("web", 1, 1, 1));
@@ -51,7 +52,8 @@ fn put<T: Kind>(machine: &mut Machine, name: &str, spec: T) {
     machine.state.vpcs.resources.insert(resource.id.clone(), Arc::new(resource));
 }
 
-/// None if the host was refused.
+/// Starts a task in a subnet on host `on`, and returns the source of its address. Returns `None` if the placement was
+/// rejected.
 fn start(machine: &mut Machine, number: u128, on: u128, subnet: &str) -> Option<Source> {
     let mut task = fixture::task(number, on, &fixture::definition("web", 1, 1, 1), "family:web");
     task.network =
@@ -71,7 +73,7 @@ fn reason(source: Option<Source>) -> String {
 #[test]
 fn tasks_get_distinct_addresses_until_the_subnet_is_full() {
     let mut machine = machine();
-    // All begin their search at the same place.
+    // These task ids all start the address search at the same offset.
     let given: Vec<_> = (1..=11).map(|number| start(&mut machine, number * 11, 1, "a")).collect();
     assert_eq!(
         given,

@@ -1,4 +1,5 @@
-//! All VPC resources as the API shows them: the records, and the resources of the default VPC that have none.
+//! All VPC resources as the API shows them: the stored resources, plus the default VPC's implicit resources that are
+//! not stored.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -13,20 +14,21 @@ use crate::ec2::vpc::{
 use crate::ec2::{subnet, zone};
 use crate::state::State;
 
-/// See the module. Building one scans the hosts.
+/// A region's VPC resources, both stored and implicit. Building a catalog scans the hosts.
 pub struct Catalog<'a> {
     /// The state of the region.
     pub view: &'a State,
-    /// Its zones.
+    /// The region's availability zones.
     pub zones: Zones,
-    /// The resources of the default VPC that have no record.
+    /// The default VPC's implicit resources, which are not stored until they are changed.
     unstored: Vec<Resource>,
 }
 
 // === impl Catalog ===
 
 impl<'a> Catalog<'a> {
-    /// `level` is the deployment's feature level: older controllers cannot place tasks in spare subnets.
+    /// Builds the catalog. `level` is the installation's feature level, which matters because older controllers cannot
+    /// place tasks in spare subnets (the default subnets of zone letters without a zone).
     pub fn new(view: &'a State, drivers: &Drivers, level: u32) -> Self {
         let mut catalog = Self { view, zones: Zones::new(view, drivers), unstored: default_resources(view) };
         let stored = view.vpcs().all::<Subnet>().filter(|(_, subnet)| subnet.cidr.is_none());
@@ -42,23 +44,24 @@ impl<'a> Catalog<'a> {
         catalog
     }
 
-    /// Every resource.
+    /// Returns all resources, implicit and stored.
     pub fn resources(&self) -> impl Iterator<Item = &Resource> {
         self.unstored.iter().chain(self.view.vpcs().resources())
     }
 
-    /// Every resource of a type.
+    /// Returns all resources of type `T`.
     pub fn all<T: Kind>(&self) -> Vec<Resource<T>> {
         self.resources().filter_map(Resource::typed).collect()
     }
 
-    /// The resource with this id. A default subnet that was listed once stays valid when it is listed no more.
+    /// Returns the resource with this id. The id of a default subnet stays valid even after the subnet is dropped from
+    /// listings.
     pub fn find(&self, id: &str) -> Option<Resource> {
         let listed = self.view.vpcs().resource(id).or_else(|| self.unstored.iter().find(|it| it.id == id));
         listed.cloned().or_else(|| Some(self.default_subnet(id)?.untyped()))
     }
 
-    /// The resource of this type with this id.
+    /// Returns the resource of type `T` with this id, or that type's not-found error.
     pub fn get<T: Kind>(&self, id: &str) -> Result<Resource<T>, ApiError> {
         self.find(id).and_then(|resource| resource.typed()).ok_or_else(|| T::missing(id))
     }

@@ -1,10 +1,11 @@
-//! What prevents the deletion of a VPC resource.
+//! Finds the dependents that prevent the deletion of a VPC resource.
 
 use crate::ec2::security_group::DEFAULT_GROUP;
 use crate::ec2::vpc::Spec;
 use crate::state::State;
 
-/// Something that needs this resource, other than the resources in `deleted` and the default group of a VPC.
+/// Returns a dependent of the resource `id`, if it has one. The resources in `deleted` and a VPC's default security
+/// group do not count.
 pub(crate) fn dependent(view: &State, id: &str, deleted: &[String]) -> Option<String> {
     let mut others = view.vpcs().resources().filter(|other| !deleted.contains(&other.id));
     if let Some(other) = others.find(|other| other.spec.references().contains(&id)) {

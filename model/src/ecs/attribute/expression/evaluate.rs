@@ -1,8 +1,8 @@
-//! Whether a condition holds of an instance.
+//! Evaluates a predicate against a container instance.
 //!
-//! What is not there equals nothing: it fulfils `!=`, `not_in`, `!~` and `not_exists`, and nothing else. A subject with
-//! several values (the groups of the tasks on an instance) fulfils a condition when any of them does, and a negated
-//! condition when none fulfils its opposite.
+//! A missing subject equals nothing: it satisfies only `!=`, `not_in`, `!~` and `not_exists`. A subject with several
+//! values (the groups of the tasks on an instance) satisfies a condition if any value does, and a negated condition if
+//! no value satisfies the positive form.
 
 use super::value::{compare_versions, compare_words, version};
 use super::{Comparison, Condition, Instance, Predicate, Subject, Value};
@@ -18,7 +18,7 @@ impl Predicate {
                 self.of_word(Some(if instance.has_agent() { "true" } else { "false" }))
             }
             Subject::Attribute(name) => match &self.condition {
-                // An attribute may be there without a value.
+                // An attribute can exist without a value.
                 Condition::Exists => instance.has_attribute(name),
                 Condition::NotExists => !instance.has_attribute(name),
                 Condition::Compares(..)
@@ -39,7 +39,7 @@ impl Predicate {
             }
             Subject::RegisteredAt => {
                 let Condition::Compares(comparison, Value::Time(at)) = &self.condition else { return false };
-                // To the second, which is what is written and what is shown.
+                // Compare whole seconds, the precision at which times are written and displayed.
                 let seconds = |unix_ms: i64| unix_ms.div_euclid(1000);
                 let ours = seconds(instance.registered_at.unix_ms());
                 comparison.admits(ours.cmp(&seconds(at.unix_ms())))
@@ -54,7 +54,7 @@ impl Predicate {
         }
     }
 
-    /// Whether the condition spells out this word.
+    /// Returns whether the condition has this exact word as a literal operand.
     fn names(&self, word: &str) -> bool {
         matches!(&self.condition, Condition::Compares(_, Value::Text(value)) if value == word)
             || matches!(&self.condition, Condition::In(all) | Condition::NotIn(all) if all.iter().any(|it| it == word))

@@ -1,26 +1,26 @@
-//! Reading an expression.
+//! The parser of the cluster query language.
 //!
 //! ```text
 //! expr    := and { ("or" | "||") and }
 //! and     := unary { ("and" | "&&") unary }
 //! unary   := ("not" | "!") unary | "(" expr ")" | subject operator [argument]
 //! ```
-//! Words may stand bare or in single quotes. A bare pattern reaches to the next space, or to a parenthesis that it did
-//! not open.
+//! Words may be bare or in single quotes. A bare pattern ends at the next space, or at an unmatched closing
+//! parenthesis.
 
 use super::{Comparison, Condition, Expression, ParseError, Pattern, Predicate, Subject, Value};
 
-/// How deep parentheses and negations may nest: an expression is not to exhaust the stack.
+/// The maximum nesting depth of parentheses and negations, which prevents a stack overflow.
 const DEPTH: usize = 64;
 
 pub(super) struct Parser<'a> {
     text: &'a str,
-    /// Byte at which reading goes on.
+    /// The byte offset of the next unread input.
     at: usize,
     depth: usize,
 }
 
-/// An operator as it was written, before its argument.
+/// A parsed operator, without its argument. A `bool` is `false` for the negated form.
 #[derive(Clone, Copy)]
 enum Operator {
     Exists(bool),
@@ -36,7 +36,7 @@ impl<'a> Parser<'a> {
         Self { text, at: 0, depth: 0 }
     }
 
-    /// The whole text as one expression.
+    /// Parses the whole text as one expression.
     pub(super) fn whole(mut self) -> Result<Expression, ParseError> {
         let expression = self.any()?;
         self.skip_spaces();
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
     }
 
     fn operator(&mut self) -> Result<Operator, ParseError> {
-        /// Longer ones before those they begin with.
+        /// The symbolic operators. A symbol comes before any shorter symbol that is its prefix.
         const SYMBOLS: [(&str, Operator); 10] = [
             ("==", Operator::Compares(Comparison::Equal)),
             ("!=", Operator::Compares(Comparison::NotEqual)),
@@ -241,7 +241,7 @@ impl<'a> Parser<'a> {
         &rest[..length]
     }
 
-    /// A word, bare or quoted.
+    /// Parses a bare or quoted word.
     fn word(&mut self) -> Result<String, ParseError> {
         self.skip_spaces();
         if let Some(quoted) = self.rest().strip_prefix('\'') {
@@ -259,7 +259,7 @@ impl<'a> Parser<'a> {
         Ok(word.to_owned())
     }
 
-    /// The bare word that comes next; empty when something else does.
+    /// Returns the next bare word without consuming it, or an empty string if the next token is not a word.
     fn peek_word(&self) -> &'a str {
         let rest = self.rest();
         let ends = |char: char| char.is_whitespace() || "()[],'=!<>&|~".contains(char);
@@ -319,7 +319,7 @@ fn is_attribute_name(name: &str) -> bool {
     (1..=128).contains(&name.len()) && name.bytes().all(allowed)
 }
 
-/// Source: ECS developer guide: which operators a subject has.
+/// Returns whether a subject supports an operator. Source: ECS developer guide.
 fn has_operator(subject: &Subject, operator: Operator) -> bool {
     let ordered = matches!(operator, Operator::Compares(_));
     let compared = matches!(operator, Operator::Compares(Comparison::Equal | Comparison::NotEqual));

@@ -1,4 +1,5 @@
-//! Rows from the developer guide, refusals, and two properties: what is written reads back, and no text panics.
+//! Tests of the cluster query language: the developer guide's examples, parse errors, round trips, and that no input
+//! causes a panic.
 
 use proptest::prelude::*;
 
@@ -35,7 +36,7 @@ fn host() -> Host {
         version_info: Some(pb::VersionInfo { agent_version: Some("1.20.3".into()), ..Default::default() }),
         ..Default::default()
     });
-    // 1700000000 is 2023-11-14T22:13:20Z.
+    // The fixture's registration time, 1700000000, is 2023-11-14T22:13:20Z.
     Host { instance, groups: vec!["service:prod", "database"] }
 }
 

@@ -1,4 +1,4 @@
-//! What subjects are compared with: words, counts, versions and times.
+//! Parses and compares the values in expressions: strings, counts, versions and times.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -11,13 +11,13 @@ use super::{Comparison, Pattern, Subject, Value};
 use crate::core::limits::REGEX_DEPTH;
 use crate::core::time::Timestamp;
 
-/// Bytes that one compiled pattern may take; a larger one is refused.
+/// The maximum size of a compiled pattern; a larger one is rejected.
 const PATTERN_BYTES: usize = 256 * 1024;
 
 // === impl Value ===
 
 impl Value {
-    /// Reads a value as this subject has them; says what was expected otherwise.
+    /// Parses a value of the subject's type. The error is a description of the expected value.
     pub(super) fn read(subject: &Subject, text: &str) -> Result<Self, &'static str> {
         match subject {
             Subject::RunningTasksCount => text.parse().map(Self::Count).map_err(|_| "a number of tasks"),
@@ -53,7 +53,7 @@ impl fmt::Display for Value {
 // === impl Comparison ===
 
 impl Comparison {
-    /// Whether this order is the one asked for.
+    /// Returns whether this ordering satisfies the comparison operator.
     pub(super) fn admits(self, order: Ordering) -> bool {
         match self {
             Self::Equal => order == Ordering::Equal,
@@ -88,7 +88,7 @@ impl Pattern {
     }
 }
 
-/// As numbers when both are, else as words.
+/// Compares two strings numerically if both are numbers, otherwise lexicographically.
 pub(super) fn compare_words(one: &str, other: &str) -> Ordering {
     match (one.parse::<f64>(), other.parse::<f64>()) {
         (Ok(one), Ok(other)) if one.is_finite() && other.is_finite() => one.total_cmp(&other),
@@ -96,7 +96,7 @@ pub(super) fn compare_words(one: &str, other: &str) -> Ordering {
     }
 }
 
-/// Versions of different lengths compare as if the shorter one went on with zeros.
+/// Compares two versions, padding the shorter one with zeros.
 pub(super) fn compare_versions(one: &[u64], other: &[u64]) -> Ordering {
     let part = |parts: &[u64], place: usize| parts.get(place).copied().unwrap_or(0);
     let places = 0..one.len().max(other.len());
@@ -106,7 +106,7 @@ pub(super) fn compare_versions(one: &[u64], other: &[u64]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// `1.2.3`, also with a `v` before it and a suffix such as `-rc1`, which does not count.
+/// Parses a version such as `1.2.3`. A leading `v` and a suffix such as `-rc1` are ignored.
 pub(super) fn version(text: &str) -> Option<Vec<u64>> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let text = text.split(['-', '+']).next().unwrap_or_default();

@@ -1,27 +1,28 @@
-//! The arithmetic as a table, and its bounds for any counts.
+//! Tests of the rolling deployment arithmetic: a table of cases, and a property test of its bounds.
 
 use proptest::prelude::*;
 
 use super::{Counts, Starts, Stops};
 
-/// Counts of a service with `desired` tasks and these bounds.
+/// Returns the counts of a service that has no tasks yet, with this desired count, floor and ceiling.
 fn counts(desired: u32, floor: u32, ceiling: u32) -> Counts {
     Counts { desired, floor, ceiling, ..Counts::default() }
 }
 
-/// `count` current tasks, all of them healthy.
+/// Returns `counts` with `count` tasks of the primary deployment, all healthy.
 fn current(count: u32, counts: Counts) -> Counts {
     Counts { current: count, current_settled: count, current_healthy: count, ..counts }
 }
 
 #[test]
 fn rolls_as_ecs_describes_it() {
-    // What there is; started now; blocked; stopped healthy old ones.
+    // Columns: the counts, tasks started now, starts blocked by the ceiling, healthy old tasks stopped.
     let rows = [
-        // 100/200: all new ones at once, old ones stay until those are healthy.
+        // Minimum 100%, maximum 200%: all new tasks start at once, and the old tasks stay until the new ones are
+        // healthy.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 4, 8) }, 4, 0, 0),
         (current(4, Counts { occupied: 8, old_healthy: 4, ..counts(4, 4, 8) }), 0, 0, 4),
-        // One of the new ones is healthy: one old one may go.
+        // One new task is healthy, so one old task may stop.
         (
             Counts {
                 occupied: 8,
@@ -35,19 +36,19 @@ fn rolls_as_ecs_describes_it() {
             0,
             1,
         ),
-        // 50/100: half of the old ones make room first.
+        // Minimum 50%, maximum 100%: half of the old tasks stop first to make room.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 2, 4) }, 0, 4, 2),
-        // They are stopping: what they leave is room soon, so nothing else has to go for it.
+        // Two old tasks are already stopping and will free room, so no further task has to stop.
         (Counts { occupied: 4, leaving: 2, old_healthy: 2, ..counts(4, 2, 4) }, 0, 2, 0),
         (Counts { occupied: 2, old_healthy: 2, ..counts(4, 2, 4) }, 2, 2, 0),
-        // 100/150: two at a time.
+        // Minimum 100%, maximum 150%: two tasks are replaced at a time.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 4, 6) }, 2, 2, 0),
         (current(2, Counts { occupied: 6, old_healthy: 4, ..counts(4, 4, 6) }), 0, 2, 2),
-        // 0/100: everything goes at once.
+        // Minimum 0%, maximum 100%: all old tasks stop at once.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 0, 4) }, 0, 4, 4),
-        // 100/100: stuck.
+        // Minimum 100%, maximum 100%: no task can start or stop, so the deployment is stuck.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 4, 4) }, 0, 4, 0),
-        // To zero: whatever the bounds.
+        // Scaling to zero stops every task, whatever the percentages.
         (Counts { occupied: 4, old_healthy: 4, ..counts(0, 0, 0) }, 0, 0, 4),
     ];
     for (row, now, blocked, old_healthy) in rows {
@@ -92,7 +93,8 @@ fn an_unhealthy_task_makes_way_for_a_successor_without_a_place() {
 
 #[test]
 fn spares_no_task_of_which_nobody_knows_whether_it_is_there() {
-    // Six are counted for four, but two of them came back with their instance a moment ago.
+    // There are six tasks and four are desired, but two are unconfirmed because their instance has only just
+    // reconnected.
     let row = Counts { current: 6, current_settled: 4, current_healthy: 4, occupied: 6, ..counts(4, 4, 8) };
     assert_eq!(row.stops(row.starts(), 0), Stops::default());
     let settled = Counts { current_settled: 6, current_healthy: 6, ..row };

@@ -1,4 +1,4 @@
-//! Deadlines, progress, and what blockers are told to wait for.
+//! Tests of drain deadlines, drain progress, and the reasons reported for blocking tasks.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::ecs::service::{DeploymentBounds, Service};
 use crate::ecs::task::DesiredStatus;
 use crate::fixture::{Machine, definition, instance, service, service_task, task};
 
-/// Instance 1 with a task of `web` (1), one of nobody (2), both RUNNING.
+/// Returns a state machine whose instance 1 runs task 1 of the service `web` and the standalone task 2.
 fn machine(bounds: DeploymentBounds) -> Machine {
     let mut machine = Machine::new();
     machine.register(instance(1, "a", 1000, 1000));

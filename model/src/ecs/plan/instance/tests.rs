@@ -1,4 +1,4 @@
-//! Which silence counts as a loss.
+//! Tests of when a silent instance is declared lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::core::id::InstanceId;
 use crate::fixture::{Machine, instance};
 use crate::plan::{Plan, Policy};
 
-/// Instances, numbered from 1, in these zones.
+/// Returns a state machine with one instance for each entry of `zones`, numbered from 1.
 fn fleet(zones: &[&str]) -> Machine {
     let mut machine = Machine::new();
     for (number, zone) in (1..).zip(zones) {
@@ -54,7 +54,8 @@ fn declares_nobody_lost_while_everybody_is_silent() {
 
 #[test]
 fn slows_down_when_most_of_a_zone_is_silent() {
-    // Rows: instances of zone a, silent ones among them, lost at once. Zone b has one that is heard.
+    // Columns: instances in zone `a`, how many of them are silent, how many are declared lost at once. Zone `b` has one
+    // live instance.
     let rows = [
         (1, 1, 1),
         (2, 1, 1),

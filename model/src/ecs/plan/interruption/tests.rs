@@ -1,4 +1,4 @@
-//! What becomes of tasks whose instance's owner wants it back.
+//! Tests of what happens to tasks when their instance gets a Spot interruption.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ fn on_spot(task: Task) -> Task {
     Task { spec: Some(Wire::new(spec)), ..task }
 }
 
-/// Instance 1 with tasks of FARGATE_SPOT, one of `web` (1) and one of nobody (2), and one that nobody may interrupt (3).
+/// Returns a state machine whose instance 1 runs three tasks: a Spot task of `web` (1), a standalone Spot task (2) and
+/// a task that is not Spot (3).
 fn machine() -> Machine {
     let mut machine = Machine::new();
     machine.register(instance(1, "a", 1000, 1000));
@@ -40,7 +41,7 @@ fn wanted(machine: &Machine) -> Vec<u128> {
     tasks.map(|task| task.id.number()).collect()
 }
 
-/// Does what is planned, and says when to look again.
+/// Applies the planned commands, and returns the time at which the planner wants to run again.
 fn carry_out(machine: &mut Machine) -> Option<Timestamp> {
     let planned = plan(&machine.state, machine.now);
     for command in planned.commands {
@@ -55,7 +56,7 @@ fn a_service_has_its_notice_and_nobody_else_is_touched() {
     assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
     let interruption = Interruption { since: machine.now, by_hours: false };
     machine.must(Command::PutAttributes(vec![(InstanceId::new(1), interruption.attributes())]));
-    // Its containers have thirty seconds to end.
+    // The service's task is stopped 30 seconds, the default stop timeout, before the notice period ends.
     let last = Interruption::of(machine.state.instance(InstanceId::new(1)).unwrap()).unwrap().since;
     let last = last.plus(NOTICE - Duration::from_secs(30));
     assert_eq!((carry_out(&mut machine), wanted(&machine)), (Some(last), vec![1, 3]));

@@ -1,7 +1,7 @@
-//! Why a task could not be placed, in ECS's words.
+//! Explains why a task could not be placed, in ECS's wording.
 //!
-//! ECS names one reason per instance; tools and people match on these texts. What ECS leaves out (how much was needed,
-//! how much was there) stands in the details.
+//! ECS gives one reason per instance, and tools and people match on these texts. The amounts that ECS leaves out
+//! (needed and available) go into the details.
 
 use std::collections::BTreeMap;
 
@@ -12,33 +12,34 @@ use crate::ecs::placement::refusal::{Reason, Refusal, Refused};
 use crate::ecs::resource::Shortage;
 use crate::volume::obstacle::Obstacle;
 
-/// What every instance of the cluster answered to a task that none could take.
+/// The reasons why each instance of the cluster rejected a task that could not be placed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
     refused: Vec<Refusal>,
-    /// The capacity provider whose instances these are, unless they are all of the cluster.
+    /// The capacity provider whose instances were considered. `None` if the whole cluster was.
     provider: Option<String>,
 }
 
-/// A member of `failures` in the answer to RunTask and StartTask.
+/// An entry of `failures` in the response to RunTask and StartTask.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The instance it is about; `None` when there is none to speak of.
+    /// The instance that rejected the task. `None` if there was no ACTIVE instance.
     pub instance: Option<InstanceId>,
-    /// ECS's word for it, such as `RESOURCE:CPU`.
+    /// The ECS failure reason, such as `RESOURCE:CPU`.
     pub reason: String,
-    /// For people.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// How close an instance came. The lower, the closer; the order of the fields is the policy.
+/// How far an instance is from fitting a task; lower is closer. Fields are compared in order, so their order sets the
+/// ranking.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Distance {
-    /// The gravest thing in the way.
+    /// The severity of the most severe rejection reason.
     gravity: u8,
-    /// How many things are in the way.
+    /// The number of rejection reasons.
     reasons: usize,
-    /// What is missing of what is needed, in millionths, over all resources.
+    /// The missing fraction of each required resource, in millionths, summed over all resources.
     missing_ppm: u64,
     instance: InstanceId,
 }
@@ -46,24 +47,24 @@ pub(super) struct Distance {
 // === impl Refusals ===
 
 impl Refusals {
-    /// From the refusals of all instances that are not deregistered.
+    /// Collects the refusals of all instances that are not deregistered.
     pub(crate) fn new(refused: Vec<Refusal>) -> Self {
         Self { refused, provider: None }
     }
 
-    /// The same, when only the instances of this capacity provider were considered.
+    /// Records that only the instances of this capacity provider were considered.
     pub(super) fn among(self, provider: Option<&str>) -> Self {
         Self { provider: provider.map(str::to_owned), ..self }
     }
 
-    /// `cluster`, or `capacity provider NAME`.
+    /// Returns the searched scope for use in messages: `cluster`, or `capacity provider NAME`.
     pub fn scope(&self) -> String {
         self.provider
             .as_ref()
             .map_or_else(|| "cluster".to_owned(), |name| format!("capacity provider {name}"))
     }
 
-    /// A sentence about the instance that came closest, or that there is none.
+    /// Returns a sentence that describes the closest matching instance, or says that there are no instances.
     pub(crate) fn cause(&self) -> String {
         match self.closest() {
             None => format!("No Container Instances were found in your {}.", self.scope()),
@@ -74,17 +75,17 @@ impl Refusals {
         }
     }
 
-    /// Each instance and what was in the way on it, by id.
+    /// Iterates over each instance's rejection reasons, ordered by instance id.
     pub fn iter(&self) -> impl Iterator<Item = &Refusal> {
         self.refused.iter()
     }
 
-    /// The instance that came closest to taking the task.
+    /// Returns the refusal of the instance that came closest to fitting the task.
     pub fn closest(&self) -> Option<&Refusal> {
         self.refused.iter().min_by_key(|refusal| refusal.distance())
     }
 
-    /// The text of the event that a service records. Source: ECS service event messages.
+    /// Returns the text of the service event for this placement failure. Source: ECS service event messages.
     pub fn event(&self, service: &str) -> String {
         let mut closest = self.closest().into_iter().flat_map(|closest| &closest.reasons);
         if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
@@ -97,7 +98,7 @@ impl Refusals {
         )
     }
 
-    /// Why a task stops whose time in the queue is over.
+    /// Returns the stop reason for a task that timed out in the queue.
     pub fn timeout(&self) -> String {
         let why = match self.closest() {
             None => self.cause(),
@@ -115,7 +116,7 @@ impl Refusals {
         format!("The task timed out in the queue: no container instance met all of its requirements. {why}")
     }
 
-    /// What the API answers: a failure for each ACTIVE instance.
+    /// Returns the `failures` of the API response: one for each ACTIVE instance.
     pub fn failures(&self) -> Vec<Failure> {
         let active = self.refused.iter().filter(|refusal| refusal.is_active());
         let failures: Vec<Failure> = active.map(Refusal::failure).collect();
@@ -126,7 +127,8 @@ impl Refusals {
         failures
     }
 
-    /// Instances by what was in the way on them, the most frequent first: each is counted once.
+    /// Counts the instances by their combination of rejection reasons, most frequent first. Each instance is counted
+    /// once.
     pub fn groups(&self) -> Vec<(String, u32)> {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         for refusal in self.refused.iter().filter(|refusal| !refusal.reasons.is_empty()) {
@@ -139,7 +141,7 @@ impl Refusals {
         groups
     }
 
-    /// As it is kept with a service of which so many tasks found no place.
+    /// Returns the summary that is stored with a service when `unplaced` of its tasks could not be placed.
     pub fn recorded(&self, at: Timestamp, unplaced: u32) -> Refused {
         let mut groups = self.groups();
         groups.truncate(REFUSAL_GROUPS);
@@ -147,7 +149,7 @@ impl Refusals {
         Refused { at, unplaced, groups, closest }
     }
 
-    /// One line that counts instances by what was in the way on them.
+    /// Returns a one-line summary with the number of instances for each rejection reason.
     pub fn summary(&self) -> String {
         let Some(closest) = self.closest() else {
             return format!("the {} has no container instances", self.scope());
@@ -157,11 +159,11 @@ impl Refusals {
     }
 }
 
-/// What every placement event says first.
+/// The fixed opening of a service event about a placement failure.
 const EVENT: &str = "was unable to place a task because no container instance met all of its requirements.";
 
-/// What is the same in all events that say the same about different instances: texts with equal gists need not both be
-/// recorded.
+/// Returns an event's text without the instance id, so that events that differ only in the instance can be
+/// deduplicated.
 pub(crate) fn gist(event: &str) -> String {
     const BEFORE: &str = "(container-instance ";
     match event.split_once(BEFORE) {
@@ -176,13 +178,14 @@ pub(crate) fn gist(event: &str) -> String {
 // === impl Refusal ===
 
 impl Refusal {
-    /// What the API answers about this instance: the first thing in the way, and all of it in the detail.
+    /// Returns the API failure for this instance. Its reason is the first rejection reason, and its detail lists them
+    /// all.
     pub fn failure(&self) -> Failure {
         let reason = self.reasons.first().map_or("AGENT", Reason::word);
         Failure { instance: Some(self.instance), reason: reason.to_owned(), detail: self.detail() }
     }
 
-    /// Everything that was in the way, with what was needed and what was there.
+    /// Describes all rejection reasons, with the needed and available amounts.
     pub fn detail(&self) -> String {
         let details: Vec<String> = self.reasons.iter().map(Reason::detail).collect();
         details.join("; ")
@@ -211,7 +214,7 @@ impl Refusal {
 // === impl Reason ===
 
 impl Reason {
-    /// ECS's word for it in `failures`. Source: ECS API failure reasons.
+    /// Returns the ECS reason code used in `failures`. Source: ECS API failure reasons.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Missing => "MISSING",
@@ -232,7 +235,7 @@ impl Reason {
         }
     }
 
-    /// What is in the way, without the amounts.
+    /// Returns a short label for the rejection reason, without the amounts.
     pub(super) fn gist(&self) -> String {
         match self {
             Self::Missing => "missing".to_owned(),
@@ -279,7 +282,7 @@ impl Reason {
         }
     }
 
-    /// In words, with what was needed and what was there.
+    /// Describes the rejection reason, with the needed and available amounts.
     pub fn detail(&self) -> String {
         match self {
             Self::Missing => "there is no such container instance".to_owned(),
@@ -304,7 +307,8 @@ impl Reason {
         }
     }
 
-    /// How much would have to change for it to go away: time alone, a stopped task, an operator, a host.
+    /// Ranks how hard the rejection reason is to resolve. From low to high, it takes: waiting or a stopped task, an
+    /// operator, another host.
     fn gravity(&self) -> u8 {
         match self {
             Self::DistinctInstance | Self::Full(_) | Self::Short(_) | Self::AwaitsDaemon(_) => 0,
@@ -312,7 +316,7 @@ impl Reason {
             Self::Disconnected | Self::Impaired(_) => 2,
             Self::NotActive(_) => 3,
             Self::Missing => 4,
-            // Whatever its state, the volume's host is the closest match.
+            // Ranks other hosts last, so that the volume's own host is the closest match whatever its state.
             Self::Volume(_, Obstacle::Elsewhere(_)) => 5,
             Self::Volume(..) => 0,
         }

@@ -1,6 +1,7 @@
-//! The candidates that can take a task with these needs, by rank, and what kept the others out.
+//! The ranking of the instances that can take a task with given requirements, and the reasons why the other instances
+//! cannot.
 //!
-//! One that cannot any more never comes back: what is placed only adds.
+//! An instance that drops out of the ranking never returns, because placing tasks only uses up resources.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +10,15 @@ use crate::ecs::limits::DECISION_FILTERS;
 use crate::ecs::plan::ranking::{CellId, Ranking};
 use crate::ecs::resource::Requirements;
 
-/// What is said of a candidate that could, and is kept free.
+/// The filter reason for an instance that fits the task but is reserved for a queued task.
 const KEPT: &str = "reserved for a queued task";
 
 pub(super) struct Ranked<'a> {
     pub(super) needs: Requirements,
     pub(super) ranking: Ranking<'a>,
-    /// The cell of each candidate.
+    /// The ranking cell that each candidate instance belongs to, by candidate index.
     pub(super) cells: Vec<CellId>,
-    /// Candidates that cannot, by what was in the way first.
+    /// The number of rejected candidate instances, keyed by their first rejection reason.
     refused: BTreeMap<String, u32>,
 }
 
@@ -36,12 +37,12 @@ impl<'a> Ranked<'a> {
         *self.refused.entry(KEPT.to_owned()).or_default() += 1;
     }
 
-    /// How many candidates cannot.
+    /// Returns the number of candidate instances that cannot take the task.
     pub(super) fn refused(&self) -> u32 {
         self.refused.values().sum()
     }
 
-    /// What kept them out, the most frequent first.
+    /// Returns the most frequent rejection reasons with their instance counts, most frequent first.
     pub(super) fn filtered(&self) -> Vec<(String, u32)> {
         let mut filtered: Vec<(&String, &u32)> = self.refused.iter().collect();
         filtered.sort_by_key(|(_, instances)| std::cmp::Reverse(**instances));

@@ -1,9 +1,12 @@
-//! What the placer keeps for DAEMON services: they are the first on an instance.
+//! Reserves capacity for DAEMON services, which have priority on every instance.
 //!
-//! Where a daemon belongs and has no task that should run, what it needs counts as held: nobody else takes it while the
-//! old task stops or before the first one is there. On an instance on which it never had a task and could start one now,
-//! tasks of other services wait for it; that takes one round of its planner. Where a critical managed daemon is not
-//! running, all tasks except those of daemons wait for it.
+//! If a daemon should run on an instance but has no task there with desired status RUNNING, its requirements count as
+//! already used. Other tasks then cannot take that capacity while the old daemon task stops or before the first one is
+//! placed.
+//!
+//! If the daemon has never had a task on an instance and could start one now, tasks of other services wait for it,
+//! which takes one pass of its planner. Where a critical managed daemon is not running, all non-daemon tasks wait for
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +18,13 @@ use crate::ecs::task::DesiredStatus;
 use crate::ecs::view::fit::Conditions;
 use crate::state::State;
 
-/// Sets aside what the daemons of the cluster have a claim to.
+/// Reserves the capacity that the cluster's daemon services need on each candidate instance.
 pub(super) fn set_aside<'a>(request: &Request<'a>, candidates: &mut [Candidate<'a>]) {
     let own: Option<&ServiceKey> = match request.counted {
         Counted::Service { key, .. } => Some(key),
         Counted::Group(_) => None,
     };
-    // Hosts that are lent have the daemons of their own clusters.
+    // A candidate may be borrowed from another cluster, in which case that cluster's daemons apply to it.
     let mut clusters: Vec<&ClusterName> = candidates.iter().map(|one| &one.instance.cluster).collect();
     clusters.sort_unstable();
     clusters.dedup();
@@ -37,7 +40,7 @@ pub(super) fn set_aside<'a>(request: &Request<'a>, candidates: &mut [Candidate<'
     }
 }
 
-/// Closes the hosts on which a critical managed daemon should run and does not.
+/// Blocks placement on hosts where a critical managed daemon should be running but is not.
 fn await_critical<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Candidate<'a>]) {
     let settings = daemon.primary().and_then(|primary| view.daemons().settings(&daemon.key, primary.id));
     if !settings.is_some_and(|settings| settings.is_critical) {
@@ -62,11 +65,11 @@ fn is_daemon(view: &State, key: &ServiceKey) -> bool {
     view.service(key).is_some_and(|service| service.is_daemon())
 }
 
-/// What a daemon has on an instance.
+/// A summary of a daemon service's tasks on one instance.
 #[derive(Default)]
 struct Here {
     is_wanted: bool,
-    /// By tasks that are about to leave.
+    /// The resources held by the daemon's tasks that have not stopped yet.
     held: Requirements,
 }
 
@@ -75,7 +78,7 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let Some(definition) = view.task_definition(&primary.task_definition) else { return };
     let needs = definition.facts.requirements();
     let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
-    // A deployment that was given up starts no tasks, so waiting for it would never end.
+    // A halted deployment starts no tasks, so waiting for it would never end.
     let is_coming = !primary.trouble.halted;
     let mut on: BTreeMap<InstanceId, Here> = BTreeMap::new();
     for task in view.tasks_of(&daemon.key) {

@@ -1,4 +1,5 @@
-//! Placers that share a fleet: each has tasks of one kind to place, and takes note of what the others place.
+//! Lets several placers share one set of instances: each places one kind of task, and records the placements of the
+//! others.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::ecs::view::fit::Situation;
 // === impl Placer ===
 
 impl Placer<'_> {
-    /// Notes that another placer put a task there, of the same group or not.
+    /// Records that another placer placed a task on instance `id`. `same_group` says whether the task is in this
+    /// placer's group.
     pub(crate) fn note(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
         let Some(at) = self.find(id) else { return };
         let candidate = &mut self.candidates[at];
@@ -24,7 +26,7 @@ impl Placer<'_> {
         self.ranked = None;
     }
 
-    /// Leaves these alone from now on.
+    /// Excludes the instances in `kept` from further placements.
     pub(crate) fn keep_free(&mut self, kept: &BTreeSet<InstanceId>) {
         for candidate in &mut self.candidates {
             candidate.is_kept = kept.contains(&candidate.instance.id);
@@ -32,8 +34,8 @@ impl Placer<'_> {
         self.ranked = None;
     }
 
-    /// The instances that could take such a task once those tasks have left that `leaves` holds for; the one that is
-    /// closest to it already comes first.
+    /// Returns the instances that could fit `needs` once the tasks for which `leaves` returns true have stopped. The
+    /// instance that is closest to fitting now comes first.
     pub(crate) fn nearest(&self, needs: &Requirements, leaves: fn(&Task) -> bool) -> Vec<InstanceId> {
         let mut nearest = Vec::new();
         for candidate in &self.candidates {

@@ -1,4 +1,5 @@
-//! The placer against a full scan: the same answers, for any fleet and any rules, and refusals that are true.
+//! Tests that the placer chooses the same instances as a full scan for any fleet and rules, and that its rejection
+//! reasons are true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +20,14 @@ use crate::state::State;
 
 mod explain;
 
-/// A fleet with tasks on it, and what is to be placed there.
+/// A test case: a fleet with existing tasks, and the task definitions and rules to place with.
 struct Case {
     machine: Machine,
     rules: PlacementRules,
     definitions: [TaskDefinition; 2],
     leaving: BTreeSet<TaskId>,
     zone: Option<&'static str>,
-    /// Whether tasks of the service `web` are placed, or of the group `g`.
+    /// True to place tasks of the service `web`, false to place standalone tasks of the group `g`.
     of_service: bool,
 }
 
@@ -34,10 +35,10 @@ const SEED: u64 = 7;
 
 const ARCHITECTURES: [&str; 2] = ["x86_64", "arm64"];
 
-/// Whether an instance is one that an expression means.
+/// A predicate that says whether an instance matches a `memberOf` expression.
 type Means = fn(&State, &ContainerInstance) -> bool;
 
-/// Expressions, and what they mean.
+/// `memberOf` expressions, each with an equivalent predicate.
 const EXPRESSIONS: [(&str, Means); 5] = [
     ("attribute:rack == 1", |_, instance| instance.attribute("rack") == Some("1")),
     ("attribute:rack != 1", |_, instance| instance.attribute("rack") != Some("1")),
@@ -70,7 +71,8 @@ fn case(dice: &mut Dice) -> Case {
         definition.facts.containers[0].gpus = if dice.percent(15) { 1 + dice.small(2) } else { 0 };
         definition
     });
-    // Both go through one placer, which has one set of facts: the second may only differ in size.
+    // Both definitions use one placer, which has one set of facts, so the second may differ only in its resource
+    // requirements.
     let first = definitions[0].facts.clone();
     definitions[1].facts.required_attributes = first.required_attributes;
     definitions[1].facts.cpu_architecture = first.cpu_architecture;
@@ -114,7 +116,8 @@ fn host(number: u128, dice: &mut Dice) -> ContainerInstance {
     host
 }
 
-/// Starts tasks here and there, of the service, the group and others; gives the ids of some that count as leaving.
+/// Starts tasks of the service, the group `g` and another group on random hosts. Returns the ids of the tasks to treat
+/// as leaving.
 fn populate(
     machine: &mut Machine,
     hosts: u64,
@@ -176,7 +179,8 @@ fn rules(dice: &mut Dice) -> PlacementRules {
     PlacementRules { constraints, strategy }
 }
 
-// What follows is written for being right rather than fast, and shares nothing with the placer but `fits` and the hash.
+// The reference implementation. It favours correctness over speed, and shares only `fits` and the hash function with
+// the placer.
 
 impl Case {
     fn is_counted(&self, task: &Task) -> bool {
@@ -211,7 +215,8 @@ impl Case {
             && !(distinct && has_one)
     }
 
-    /// How many tasks stay on instances for which `shares` holds.
+    /// Counts the tasks of the service or group that will keep running on the instances for which `shares` returns
+    /// true.
     fn staying(&self, state: &State, shares: impl Fn(&ContainerInstance) -> bool) -> u64 {
         let stays = |task: &&std::sync::Arc<Task>| {
             let instance = state.instance(task.instance).expect("tasks are on instances");
@@ -242,7 +247,7 @@ impl Case {
         in_force(&self.rules.strategy).iter().map(rank).collect()
     }
 
-    /// The best instance by a full scan of the state as it is after all earlier placements.
+    /// Returns the best instance, found by a full scan of the state after all earlier placements.
     fn scan(
         &self,
         state: &State,
@@ -262,7 +267,7 @@ impl Case {
         candidates.min_by_key(|instance| score(instance)).map(|instance| instance.id)
     }
 
-    /// What is told of a choice is so.
+    /// Checks that the recorded placement decision agrees with a full scan of the state.
     fn check_decision(
         &self,
         state: &State,
@@ -322,7 +327,7 @@ proptest! {
     fn places_where_a_full_scan_would(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let case = case(&mut dice);
-        // The placer sees the view once; the scan sees every placement applied.
+        // The placer reads the view only once, while the full scan reads a state with every placement applied.
         let mut applied = case.machine.clone();
         let key = service_key("web");
         let cluster = ClusterName::new(CLUSTER);
@@ -373,7 +378,7 @@ fn web() -> TaskDefinition {
     definition("web", 1, 100, 100)
 }
 
-/// Places `count` tasks of an empty service; gives how many went to each instance.
+/// Places `count` tasks of an empty service, and returns the number placed on each instance.
 fn spread_out(machine: &Machine, strategy: Vec<Strategy>, count: usize) -> BTreeMap<u128, usize> {
     let rules = PlacementRules { constraints: Vec::new(), strategy };
     let (facts, key, cluster) = (web().facts, service_key("web"), ClusterName::new(CLUSTER));

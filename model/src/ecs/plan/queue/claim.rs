@@ -1,4 +1,5 @@
-//! Instances that are kept free for a task which others have been passing for too long.
+//! Reserves instances for a queued task that other tasks have been overtaking for too long. Such a reservation is
+//! called a claim.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::task::Task;
 
-/// The instances that are kept free for a task; nothing when it has no claim, or one to nothing.
+/// Returns the instances reserved for a queued task. Empty if the task has no claim, or if no instance could ever fit
+/// it.
 pub(super) fn kept<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) -> BTreeSet<InstanceId> {
     let Some(claimed_at) = claimed_at(task) else { return BTreeSet::new() };
     let nearest = kinds.nearest(task);
@@ -17,7 +19,8 @@ pub(super) fn kept<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) ->
     nearest.iter().copied().take(extent(now.since(claimed_at)).min(most)).collect()
 }
 
-/// Whether a task that others pass may have a claim: it has been patient, and fits somewhere once one-off tasks end.
+/// Returns whether an overtaken task is eligible for a claim: it has waited for `PATIENCE`, and would fit once
+/// standalone tasks end.
 pub(super) fn is_due<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) -> bool {
     claimed_at(task).is_none() && now.since(task.created_at) >= PATIENCE && !kinds.nearest(task).is_empty()
 }
@@ -26,7 +29,7 @@ pub(super) fn claimed_at(task: &Task) -> Option<Timestamp> {
     task.scheduling.queue.and_then(|queue| queue.claimed_at)
 }
 
-/// How many instances a claim of this age is worth.
+/// Returns the number of instances to reserve for a claim of this age.
 fn extent(age: Duration) -> usize {
     let doublings = (1 + age.as_secs() / PATIENCE.as_secs()).ilog2();
     1_usize.checked_shl(doublings).unwrap_or(usize::MAX)

@@ -1,4 +1,5 @@
-//! One placer for each kind of task in the queue. They share the fleet: what one places, the others take note of.
+//! Keeps one placer for each kind of task in the queue. The placers share the instances, so each records the placements
+//! of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,27 +12,29 @@ use crate::ecs::view::capacity_provider::Supply;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
-/// The kinds met so far.
+/// The kinds of queued task seen so far in a planning pass, each with its own placer.
 pub(super) struct Kinds<'a> {
     view: &'a State,
     cluster: &'a ClusterName,
     seed: u64,
     kept: BTreeSet<InstanceId>,
-    /// What was placed so far, where, and of which group: for kinds that are met later.
+    /// The requirements, instance and group of each task placed so far. Replayed into placers that are created later.
     placed: Vec<(&'a Requirements, InstanceId, &'a str)>,
-    /// By definition and group; what else makes a kind has no order.
+    /// The kinds, keyed by task definition and group. The other properties of a kind have no ordering, so they are
+    /// searched linearly.
     known: BTreeMap<(&'a TaskDefinitionKey, &'a str), Vec<Kind<'a>>>,
 }
 
-/// Tasks that the placer cannot tell from one another.
+/// A class of queued tasks that are identical for the purposes of placement.
 struct Kind<'a> {
     needs: &'a Requirements,
     rules: &'a PlacementRules,
     is_fargate: bool,
     placer: Placer<'a>,
-    /// Nothing fits any more: what is placed only adds.
+    /// Set once a task of this kind fails to fit. Later ones cannot fit either, because placements only use up
+    /// resources.
     is_refused: bool,
-    /// Where it could go once one-off tasks have ended.
+    /// The cached list of instances that could take this kind of task once standalone tasks have ended.
     nearest: Option<Vec<InstanceId>>,
 }
 
@@ -44,7 +47,7 @@ impl<'a> Kinds<'a> {
         Self { view, cluster, seed, kept: BTreeSet::new(), placed: Vec::new(), known: BTreeMap::new() }
     }
 
-    /// Finds a place for a task, and takes it.
+    /// Chooses an instance for the task, and records the placement in every placer.
     pub(super) fn place(&mut self, task: &'a Task) -> Option<(InstanceId, Decision)> {
         let kind = self.kind(task)?;
         if kind.is_refused {
@@ -67,7 +70,7 @@ impl<'a> Kinds<'a> {
         Some((instance, decision))
     }
 
-    /// The instances that could take it once one-off tasks have ended, the closest first.
+    /// Returns the instances that could take the task once standalone tasks have ended, the closest match first.
     pub(super) fn nearest(&mut self, task: &'a Task) -> &[InstanceId] {
         let leaves = |task: &Task| match task.owner {
             Owner::Standalone | Owner::Hook { .. } => true,
@@ -77,7 +80,7 @@ impl<'a> Kinds<'a> {
         kind.nearest.get_or_insert_with(|| kind.placer.nearest(kind.needs, leaves))
     }
 
-    /// Keeps these instances free as well from now on.
+    /// Adds these instances to the reserved set, which later placements skip.
     pub(super) fn keep_free(&mut self, kept: BTreeSet<InstanceId>) {
         self.kept.extend(kept);
         for kind in self.known.values_mut().flatten() {
@@ -85,14 +88,14 @@ impl<'a> Kinds<'a> {
         }
     }
 
-    /// Why such a task stops when its time is over.
+    /// Returns the stop reason for a task that timed out in the queue.
     pub(super) fn timeout(&mut self, task: &'a Task) -> Option<String> {
         let supply = Supply::of_task(self.view, task);
         let obstacle = supply.map(|supply| supply.obstacle(self.view, self.cluster)).unwrap_or_default();
         self.kind(task).map(|kind| format!("{}{obstacle}", kind.placer.answers(kind.needs).timeout()))
     }
 
-    /// Nothing when its task definition is gone.
+    /// Returns the task's kind, creating it on first use. Returns `None` if the task definition was deleted.
     fn kind(&mut self, task: &'a Task) -> Option<&mut Kind<'a>> {
         let key = (&task.definition, &*task.group);
         let kinds = self.known.entry(key).or_default();

@@ -1,4 +1,5 @@
-//! The order of the queue: by priority, those with a claim first, then by who runs least, then by age.
+//! The order of the queue: by priority, then tasks with a claim (reserved instances) first, then by fair share, then by
+//! age.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,22 +13,22 @@ use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
-/// What comes before turns: a higher priority, and a claim in it.
+/// The sort key that takes precedence over fair share: higher priority first, then tasks with a claim.
 type Class = (Reverse<i32>, Reverse<bool>);
 
-/// Who takes turns: what the caller said of who started the task, and its group.
+/// The unit of fair sharing: a task's `startedBy` value and its group.
 type Party<'a> = (Option<&'a str>, &'a str);
 
-/// The tasks that wait, to be taken one after another.
+/// The queued tasks of a cluster, yielded in scheduling order.
 pub(super) struct Line<'a> {
-    /// By class and party, the oldest task first. No set is empty.
+    /// The queued tasks by class and party, oldest first. No inner map is empty.
     waiting: BTreeMap<Class, BTreeMap<Party<'a>, Oldest<'a>>>,
-    /// What the one-off tasks of each party hold of the cluster, in millionths.
+    /// The share of the cluster's resources that each party's standalone tasks hold, in millionths.
     shares: BTreeMap<Party<'a>, u64>,
     total: Requirements,
 }
 
-/// Tasks by age.
+/// Tasks ordered by creation time, oldest first.
 type Oldest<'a> = BTreeMap<(Timestamp, TaskId), &'a Task>;
 
 fn party(task: &Task) -> Party<'_> {
@@ -56,7 +57,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    /// Takes the task whose turn it is.
+    /// Removes and returns the next task in scheduling order.
     pub(super) fn next(&mut self) -> Option<&'a Task> {
         let mut class = self.waiting.first_entry()?;
         let parties = class.get_mut();
@@ -77,7 +78,7 @@ impl<'a> Line<'a> {
         Some(task)
     }
 
-    /// Counts a task that was taken and has found a place.
+    /// Adds a task that was just placed to its party's share of the cluster.
     pub(super) fn count(&mut self, task: &'a Task) {
         self.add(party(task), &task.needs);
     }
@@ -88,12 +89,12 @@ impl<'a> Line<'a> {
         let memory = share(held.memory_mib, self.total.memory_mib);
         let gpus = share(held.gpus, self.total.gpus);
         let disk = share(held.disk_mib, self.total.disk_mib);
-        // One that needs nothing takes its turn as well.
+        // Count at least 1, so that parties whose tasks need no resources also take turns.
         *self.shares.entry(party).or_default() += cpu.max(memory).max(gpus).max(disk).max(1);
     }
 }
 
-/// What the instances that take tasks offer together.
+/// Returns the total capacity of the instances that accept tasks.
 fn total(view: &State, cluster: &ClusterName) -> Requirements {
     let mut total = Requirements::default();
     for instance in fargate::hosts(view, cluster, true).filter(|instance| instance.takes_tasks()) {

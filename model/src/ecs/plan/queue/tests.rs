@@ -1,4 +1,4 @@
-//! The queue by its rules: order, turns, nobody held up for ever, never beyond what fits, and silence when there is
+//! Tests the queue planner: ordering, fair share, no starvation, no overcommitment, and an empty plan when there is
 //! nothing to do.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::fixture::{CLUSTER, Dice, Machine, definition, instance, task};
 use crate::state::invariant::check;
 
-/// A cluster and its queue.
+/// A simulated cluster with its task queue.
 struct World {
     machine: Machine,
     ids: Ids,
@@ -22,7 +22,7 @@ struct World {
 }
 
 impl World {
-    /// Instances with so many CPU units each.
+    /// Creates a cluster with one instance for each entry of `hosts`, which gives the instance's CPU units.
     fn new(hosts: &[u32]) -> Self {
         let mut machine = Machine::new();
         for (number, cpu_units) in (1..).zip(hosts) {
@@ -37,7 +37,7 @@ impl World {
         definition
     }
 
-    /// Queues a task for `party`; its number.
+    /// Queues a task with `party` as its `startedBy`, and returns the task's id.
     fn queue(&mut self, definition: &TaskDefinition, party: &str, priority: i32) -> TaskId {
         self.queue_until(definition, party, priority, None)
     }
@@ -64,7 +64,7 @@ impl World {
         plan(&self.machine.state, &CLUSTER.into(), self.machine.now, &mut self.ids)
     }
 
-    /// Plans and carries out until there is nothing to do; the tasks that were placed, in their order.
+    /// Plans and applies commands until the plan is empty. Returns the placed tasks in placement order.
     fn settle(&mut self) -> Vec<TaskId> {
         let mut placed = Vec::new();
         for _ in 0..100 {
@@ -147,7 +147,7 @@ fn parties_take_turns_by_what_they_run() {
     world.wait(Duration::from_secs(1));
     let few: Vec<TaskId> = (0..2).map(|_| world.queue(&errand, "few", 0)).collect();
     assert_eq!(world.settle(), [many[0], few[0], many[1], few[1], many[2], many[3]]);
-    // Who ran a lot already waits for the other, however long its tasks have been there.
+    // A party that already runs many tasks yields to a new party, even though its own tasks were queued earlier.
     let late = world.queue(&errand, "late", 0);
     world.machine.end(few[0]);
     assert_eq!(world.settle(), [late]);
@@ -176,7 +176,7 @@ fn a_large_task_is_not_passed_for_ever() {
     assert_eq!(world.settle(), running);
     let large = world.queue(&large, "large", 0);
     let begun = world.machine.now;
-    // Every second the oldest small task ends, and another is there to take its place.
+    // Every second the oldest small task ends, and a new small task is queued to replace it.
     while world.is_waiting(large) {
         assert!(world.machine.now.since(begun) < PATIENCE * 4, "it starves");
         world.wait(Duration::from_secs(1));
@@ -292,7 +292,7 @@ fn a_queue_is_bounded() {
     assert!(refused.to_string().contains("has 10000 tasks; the limit is 10000"), "{refused}");
 }
 
-/// Any tasks on any fleet; some run, some end, time passes.
+/// Generates a random fleet and queue, in which some tasks are placed, some end, and time advances.
 fn any_world(dice: &mut Dice) -> World {
     let hosts: Vec<u32> = (0..dice.below(5)).map(|_| dice.small(400)).collect();
     let mut world = World::new(&hosts);
@@ -338,7 +338,7 @@ proptest! {
     fn never_beyond_what_fits_and_nothing_left_that_could_be_placed(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut world = any_world(&mut dice);
-        // Checks after every command that nothing is refused and nothing promised twice.
+        // `settle` checks after every command that no placement is rejected and no resource is allocated twice.
         world.settle();
         let state = &world.machine.state;
         let claims = state.queued_in(&CLUSTER.into()).any(|task| {

@@ -1,4 +1,4 @@
-//! What is forgotten, when, and in what order.
+//! Tests which finished resources the reaper removes, when, and in what order.
 
 use std::time::Duration;
 

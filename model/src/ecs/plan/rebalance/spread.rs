@@ -1,4 +1,4 @@
-//! How evenly the tasks of a service are spread, strategy by strategy, and what a move would change.
+//! Measures how evenly a service's tasks are spread under each spread strategy, and whether a move would improve that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,36 +11,39 @@ use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
 use crate::ecs::view::launch::is_in_pool;
 
-/// The fewest tasks that a place must have more than another for a task to move: with one it would only trade places.
+/// The minimum difference in task count between source and destination that justifies a move. A difference of one would
+/// only be reversed.
 const WORTH: u64 = 2;
 
-/// The counts of a service's tasks.
+/// A service's task counts per zone, instance or other spread field.
 pub(super) struct Spread<'a> {
     view: &'a State,
-    /// One for each spread strategy before the first that is none.
+    /// One level for each leading spread strategy, up to the first strategy of another type.
     levels: Vec<Level<'a>>,
 }
 
-/// What the services of one cluster have in common of its instances, so that those are walked once and not for each service.
+/// A cache of facts about a cluster's instances, shared between services so that the instances are not scanned for each
+/// service.
 #[derive(Default)]
 pub(super) struct Hosts<'a> {
     places: BTreeMap<Choice, BTreeSet<Place<'a>>>,
-    /// By whether the service uses Fargate.
+    /// The latest connection time of any usable instance, keyed by whether the service uses Fargate.
     last_joined: BTreeMap<bool, Option<Timestamp>>,
 }
 
-/// Whether a service uses Fargate, its provider, and the attribute that it spreads by.
+/// A cache key: whether the service uses Fargate, its capacity provider, and the attribute that it spreads by (`None`
+/// for instances).
 type Choice = (bool, Option<String>, Option<String>);
 
-/// The counts by one strategy.
+/// The task counts for one spread strategy.
 struct Level<'a> {
     field: &'a SpreadField,
     counts: BTreeMap<Place<'a>, u64>,
-    /// Whether a place that takes tasks had none when they were counted.
+    /// Whether some zone, instance or other attribute value could accept tasks but had none when they were counted.
     has_empty: bool,
 }
 
-/// What tasks are counted by: the value of an attribute, or an instance.
+/// The key by which tasks are counted: an attribute value (such as a zone) or an instance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place<'a> {
     Value(Option<&'a str>),
@@ -50,14 +53,15 @@ enum Place<'a> {
 // === impl Hosts ===
 
 impl<'a> Hosts<'a> {
-    /// When the last instance connected that may get tasks of a service.
+    /// Returns the latest connection time among the instances that can take the service's tasks.
     pub(super) fn last_joined(&mut self, view: &'a State, service: &'a Service) -> Option<Timestamp> {
         *self.last_joined.entry(fargate::is_of(&service.spec)).or_insert_with(|| {
             fargate::hosts_of(view, service).filter(|one| one.takes_tasks()).map(|one| one.connected_at).max()
         })
     }
 
-    /// The places where an instance of the provider `pool` takes tasks.
+    /// Returns the attribute values (or instances) for `level` in which an instance of the capacity provider `pool`
+    /// accepts tasks.
     fn places(
         &mut self,
         view: &'a State,
@@ -80,7 +84,8 @@ impl<'a> Hosts<'a> {
 // === impl Spread ===
 
 impl<'a> Spread<'a> {
-    /// Counts tasks. Places without any count as well, if an instance of the provider `pool` there takes tasks.
+    /// Counts `tasks` for each spread strategy. A zone or instance without tasks counts as zero if it can accept tasks
+    /// of the capacity provider `pool`.
     pub(super) fn take(
         view: &'a State,
         service: &'a Service,
@@ -104,7 +109,7 @@ impl<'a> Spread<'a> {
         Self { view, levels }
     }
 
-    /// Whether no move between any two places could be worth it.
+    /// Returns whether the task counts are so even that no move could improve them.
     pub(super) fn is_even(&self) -> bool {
         self.levels.iter().all(|level| {
             let most = level.counts.values().max().copied().unwrap_or(0);
@@ -113,7 +118,8 @@ impl<'a> Spread<'a> {
         })
     }
 
-    /// What is better after a move, in words; `None` when nothing is, or something is worse.
+    /// Describes the imbalance that moving a task from `from` to `to` would reduce. Returns `None` if the move would
+    /// not improve the spread.
     pub(super) fn gain(&self, from: InstanceId, to: InstanceId) -> Option<String> {
         for level in &self.levels {
             let (here, there) = (level.place(self.view, from)?, level.place(self.view, to)?);
@@ -127,12 +133,12 @@ impl<'a> Spread<'a> {
             if most <= least {
                 return None;
             }
-            // One more: after the move it is the other that has one more. What decides comes next.
+            // With a difference of one, the move would only swap the two counts, so the next strategy decides.
         }
         None
     }
 
-    /// Counts a task that moves.
+    /// Updates the counts for a task that moves from one instance to another.
     pub(super) fn shift(&mut self, from: InstanceId, to: InstanceId) {
         for level in &mut self.levels {
             let places = level.place(self.view, from).zip(level.place(self.view, to));

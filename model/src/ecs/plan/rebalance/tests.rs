@@ -1,4 +1,4 @@
-//! Moves that pay, moves that do not, and that there is an end to them.
+//! Tests that rebalancing makes only moves that improve the spread, and that it terminates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ struct World {
     machine: Machine,
     ids: Ids,
     policy: Policy,
-    /// Whether tasks that move get to RUNNING.
+    /// If true, replacement tasks stop instead of reaching RUNNING.
     successors_fail: bool,
 }
 
@@ -60,7 +60,7 @@ impl World {
         self.tasks().filter(|task| task.is_running()).count()
     }
 
-    /// Tasks that run by instance.
+    /// Counts the tasks with desired status RUNNING on each instance.
     fn by_instance(&self) -> BTreeMap<u128, usize> {
         let mut counts = BTreeMap::new();
         for task in self.tasks().filter(|task| task.desired == DesiredStatus::Running) {
@@ -69,7 +69,7 @@ impl World {
         counts
     }
 
-    /// The agents do what they are told.
+    /// Simulates the agents: brings each reachable task to its desired status.
     fn obey(&mut self) {
         let tasks: Vec<(TaskId, DesiredStatus, TaskStatus, bool)> = self
             .tasks()
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// A second goes by; gives how many moves began.
+    /// Simulates one second, and returns the number of moves that started.
     fn second(&mut self) -> usize {
         let key = service_key("web");
         let (now, policy) = (self.machine.now, self.policy.clone());
@@ -106,7 +106,8 @@ impl World {
         moves
     }
 
-    /// Lets time go by; gives how many moves began, and the fewest tasks that ran at any time.
+    /// Simulates `seconds` seconds. Returns the number of moves that started, and the lowest number of running tasks at
+    /// any time.
     fn run(&mut self, seconds: u32) -> (usize, usize) {
         let (mut moves, mut least) = (0, usize::MAX);
         for _ in 0..seconds {
@@ -140,7 +141,7 @@ fn zones_are_evened_out_when_one_comes_back() {
     world.machine.must(connect(false));
     world.run(60);
     assert_eq!(world.by_instance()[&1], 8);
-    // Its host was set up anew: what ran there is gone.
+    // Simulate a reinstalled host: it reconnects without its earlier tasks.
     let lost: Vec<TaskId> = world.tasks().filter(|task| task.instance == id).map(|task| task.id).collect();
     world.machine.must(connect(true));
     lost.into_iter().for_each(|task| world.machine.end(task));

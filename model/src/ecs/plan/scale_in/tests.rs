@@ -1,4 +1,4 @@
-//! The order of stopping against a full scan, and its rules one by one.
+//! Tests each rule of the scale-in order, and compares the order with a full scan.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,8 @@ fn zones() -> Strategy {
     Strategy::Spread(SpreadField::Attribute(AVAILABILITY_ZONE.into()))
 }
 
-/// Tasks, numbered from 1, on these instances; each a second younger than the one before it.
+/// Builds a state with one instance per entry of `zones`, and one task per entry of `on`, on that instance. Tasks are
+/// numbered from 1 and created one second apart.
 fn machine(zones: &[&str], on: &[u128]) -> Machine {
     let mut machine = Machine::new();
     let web = definition("web", 1, 10, 10);
@@ -52,7 +53,7 @@ fn order(state: &State, strategy: &[Strategy], standing: impl Fn(&Task) -> Stand
 
 #[test]
 fn takes_from_the_fullest_zone_then_the_fullest_host_then_the_newest() {
-    // Zone a has 1, 2, 3 on host 1 and 4 on host 2; zone b has 5 on host 3.
+    // Zone a has tasks 1, 2 and 3 on host 1, and task 4 on host 2. Zone b has task 5 on host 3.
     let machine = machine(&["a", "a", "b"], &[1, 1, 1, 2, 3]);
     assert_eq!(order(&machine.state, &[], |_| Standing::Healthy), vec![3, 2, 4, 5, 1]);
 }
@@ -71,7 +72,7 @@ fn binpack_empties_the_emptiest_instance_first() {
     assert_eq!(order(&machine.state, &strategy, |_| Standing::Healthy), vec![5, 4, 3, 2, 1]);
 }
 
-/// The next to stop by a full scan.
+/// Returns the number of the next task to stop, found by a full scan.
 fn scan(
     state: &State,
     strategy: &[Strategy],
@@ -137,7 +138,7 @@ proptest! {
             let task = Task { created_at, ..task(u128::from(number), on, dice.pick(&definitions), "g") };
             machine.start(vec![task]);
         }
-        // An instance may come to offer less than its tasks hold.
+        // Shrink an instance, so that its tasks may hold more than its capacity.
         machine.register(instance(1, "a", 20, 20));
         let all = [
             Strategy::Spread(SpreadField::Instance),

@@ -1,6 +1,8 @@
-//! Alarms that end a deployment: nothing asks for them, a change of their state has the service looked at.
+//! Checks the CloudWatch alarms that can fail a deployment. They are not polled: a change of alarm state triggers the
+//! service's planner.
 //!
-//! A deployment that begins while one of them rings may be the remedy: alarms are ignored for the whole of it, and its service says so.
+//! A deployment that starts while one of its alarms is firing may be the fix, so it ignores all its alarms, and a
+//! service event reports that.
 
 use std::time::Duration;
 
@@ -11,18 +13,18 @@ use crate::cloudwatch::evaluate::AlarmState;
 use crate::cloudwatch::{Alarm, Subject};
 use crate::core::time::Timestamp;
 
-/// A figure is there, and looked at, so soon after its time.
+/// The time allowed for a metric data point to arrive and be evaluated after its timestamp.
 const DELAY: Duration = Duration::from_secs(20);
-/// How long an alarm over other alarms may take.
+/// The time allowed for a composite alarm to change state.
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What alarms say of the deployment under way.
+/// The result of checking the alarms of the deployment in progress.
 pub(super) enum Verdict {
-    /// There are none, or all is well.
+    /// No alarm is configured, or none is firing.
     Fine,
-    /// This one rings.
+    /// The named alarm is firing.
     Rings(String),
-    /// This one rang already when it began.
+    /// The named alarm was already firing when the deployment began, so all alarms are ignored.
     Ignored(String),
 }
 
@@ -34,7 +36,7 @@ impl Round<'_, '_> {
         names.filter_map(|name| self.view.cloudwatch().alarm(name))
     }
 
-    /// See [`Verdict`].
+    /// Checks the alarms of the deployment in progress.
     pub(super) fn alarms(&self) -> Verdict {
         let Some(record) = self.record().filter(|record| record.is_forward()) else { return Verdict::Fine };
         let was = |alarm: &Alarm| self.view.cloudwatch().state_at(alarm, record.created_at);
@@ -45,9 +47,10 @@ impl Round<'_, '_> {
         rings.map_or(Verdict::Fine, |alarm| Verdict::Rings(alarm.name.clone()))
     }
 
-    /// Until when a deployment that is done otherwise has to prove itself: as long as its alarms need to notice.
+    /// Returns the end of the alarm bake time, for which an otherwise finished deployment waits so that its alarms can
+    /// detect a problem.
     pub(super) fn baking_until(&self, census: &Census<'_>) -> Option<Timestamp> {
-        // Where traffic moves there is a stage for it.
+        // Deployments that shift traffic have their own `BakeTime` stage instead.
         let is_watched = self.shifting().is_none() && self.record().is_some_and(|record| record.is_forward());
         if !is_watched || matches!(self.alarms(), Verdict::Ignored(_)) {
             return None;

@@ -1,7 +1,8 @@
-//! How long the successors of crashed tasks wait.
+//! Computes the backoff before crashed tasks are replaced.
 //!
-//! The first crash is followed at once; then the wait doubles with every further round, up to a cap. ECS does this only
-//! for tasks that never ran; here a task that runs for a moment and crashes for ever is slowed down as well.
+//! The first crash is replaced at once. The delay then doubles with each further round of crashes, up to a cap. ECS
+//! backs off only for tasks that never reached RUNNING; Berth also backs off for tasks that keep crashing shortly after
+//! they start.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use crate::core::time::Timestamp;
 use crate::ecs::service::Deployment;
 use crate::plan::Policy;
 
-/// From this many rounds of crashes on an event says so.
+/// The number of rounds of crashes from which a service event reports the crash loop.
 pub(super) const NOTABLE_CRASHES: u32 = 3;
 
-/// When the successors of crashed tasks may start; `None` when they need not wait.
+/// Returns the earliest time at which crashed tasks may be replaced, or `None` if there is no backoff.
 pub(super) fn not_before(deployment: &Deployment, policy: &Policy) -> Option<Timestamp> {
     let crashed_at = deployment.last_crash_at?;
     let wait = wait(deployment.crashes, policy)?;
@@ -26,8 +27,8 @@ fn wait(crashes: u32, policy: &Policy) -> Option<Duration> {
     Some(policy.crash_backoff_base.saturating_mul(factor).min(policy.crash_backoff_cap))
 }
 
-/// Up to an eighth of the wait, so that services that fail for the same reason do not return in step. Follows from the
-/// deployment and its crashes: every call gives the same.
+/// Returns a jitter of up to an eighth of `wait`, so that services that fail for the same reason do not retry in step.
+/// It is derived from the deployment id and crash count, so it is deterministic.
 fn jitter(deployment: &Deployment, wait: Duration) -> Duration {
     let mut text = [0; 16];
     text[..8].copy_from_slice(&deployment.id.number().to_be_bytes());

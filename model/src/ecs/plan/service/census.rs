@@ -1,4 +1,4 @@
-//! Counts what a service has: every task that is not over, by what is to become of it.
+//! Counts a service's unstopped tasks, and classifies them by whether they stay or must be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,31 +16,32 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::plan::Policy;
 use crate::state::{Ended, State};
 
-/// The tasks of a service.
+/// A service's tasks, classified for one planning pass.
 #[derive(Default)]
 pub(super) struct Census<'a> {
-    /// Wanted, and on connected instances or waiting for one.
+    /// The tasks that should run, and that are on a connected instance or queued for one.
     pub(super) present: Vec<Present<'a>>,
-    /// Wanted by a deployment that is over, wherever they are.
+    /// The tasks that still have desired status RUNNING although their deployment has ended, including those on lost
+    /// instances.
     pub(super) orphans: Vec<TaskId>,
-    /// PENDING and RUNNING tasks on instances that answer, which should stop.
+    /// The number of PENDING and RUNNING tasks on connected instances that should stop.
     leaving: u32,
-    /// Deployments of which any task is not over.
+    /// The deployments that still have a task that has not stopped.
     pub(super) deployments: BTreeSet<DeploymentId>,
-    /// Tasks of the primary deployment that ended by themselves since its last crash, that one included. Their places
-    /// are what the wait after a crash is about; others are filled at once.
+    /// The number of tasks of the primary deployment that failed at or after its last counted crash. The crash backoff
+    /// delays only this many replacements; other tasks start at once.
     pub(super) crashed: u32,
-    /// When all that run will have run for a stable while.
+    /// When every RUNNING task will have been running for at least `STABLE_RUN`.
     pub(super) stable_at: Option<Timestamp>,
-    /// Tasks whose instance's owner wants back what they have of it.
+    /// The FARGATE_SPOT tasks that must stop because their instance has a Spot interruption.
     pub(super) interrupted: BTreeSet<TaskId>,
-    /// Tasks that others were started in the place of, elsewhere.
+    /// The tasks that are being moved: a replacement has already been started on another instance.
     replaced: BTreeSet<TaskId>,
-    /// When the earliest judgement changes by itself.
+    /// The earliest time at which a task's health classification changes without a new report.
     pub(super) changes_at: Option<Timestamp>,
 }
 
-/// A task that is wanted and there.
+/// A task that should run and is not on a lost instance, with its classification.
 pub(super) struct Present<'a> {
     pub(super) task: &'a Task,
     pub(super) part: Part,
@@ -49,23 +50,24 @@ pub(super) struct Present<'a> {
     is_settling: bool,
 }
 
-/// What is to become of a task.
+/// Whether a service task stays, or why it must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
-    /// It stays.
+    /// The task belongs to the primary deployment and keeps running.
     Current,
-    /// Its deployment is being replaced.
+    /// The task belongs to a deployment that is being replaced.
     Old,
-    /// Its health check fails: to be replaced by one of its own deployment.
+    /// The task fails its health check, and is to be replaced within the same deployment.
     Unhealthy,
-    /// Its instance is DRAINING or interrupted, or it is being moved: to be replaced by one of its own deployment.
+    /// The task's instance is DRAINING or interrupted, or the task is being moved. It is to be replaced within the same
+    /// deployment.
     Draining,
 }
 
 // === impl Census ===
 
 impl<'a> Census<'a> {
-    /// Counts all tasks of a service, or only those of one deployment.
+    /// Classifies all tasks of a service, or only those of the deployment `only`.
     pub(super) fn take(
         view: &'a State,
         service: &'a Service,
@@ -119,7 +121,7 @@ impl<'a> Census<'a> {
             self.present.push(Present { task, part, fitness, is_on_draining: false, is_settling: false });
             return;
         }
-        // On a lost instance: absent, and nothing is known that could be acted on.
+        // A task on a lost instance counts as absent, and is left alone because its status is unknown.
         let Some(instance) = instance else { return };
         let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
         let verdict = examination.judge(task, facts, instance);
@@ -128,7 +130,8 @@ impl<'a> Census<'a> {
         if is_interrupted {
             self.interrupted.insert(task.id);
         }
-        // A hung runtime neither starts containers nor runs their health checks.
+        // A hung container runtime neither starts containers nor runs their health checks, so such a task would never
+        // become healthy.
         let is_stuck = instance.health.checks.is_runtime_impaired
             && matches!(verdict.fitness, Fitness::Pending | Fitness::Warming)
             && verdict.changes_at.is_none();
@@ -147,7 +150,7 @@ impl<'a> Census<'a> {
         self.present.push(Present { task, part, fitness, is_on_draining, is_settling });
     }
 
-    /// What the arithmetic needs.
+    /// Returns the task counts from which the numbers of tasks to start and stop are computed.
     pub(super) fn counts(&self, service: &Service) -> Counts {
         let desired = service.desired_count;
         let mut counts = Counts {
@@ -181,7 +184,8 @@ impl<'a> Census<'a> {
         counts
     }
 
-    /// Whether every task is where, what and how it should be, and `desired` of them are.
+    /// Returns whether the service has exactly `desired` tasks, all healthy and of the primary deployment, and none
+    /// left to stop.
     pub(super) fn is_all_well(&self, desired: u32) -> bool {
         let well = |present: &Present<'_>| {
             present.part == Part::Current && present.fitness == Fitness::Healthy && !present.is_settling
@@ -192,22 +196,22 @@ impl<'a> Census<'a> {
             && self.present.iter().all(well)
     }
 
-    /// Whether nothing is on its way: whatever does not happen now does not happen by waiting.
+    /// Returns whether no task is starting, stopping or unhealthy, so that waiting would not unblock a deployment.
     pub(super) fn is_at_rest(&self) -> bool {
         self.leaving == 0 && self.present.iter().all(|present| present.fitness == Fitness::Healthy)
     }
 
-    /// The tasks that stay.
+    /// Returns the tasks of the primary deployment that do not need to be replaced.
     pub(super) fn current(&self) -> impl Iterator<Item = &'a Task> {
         self.present.iter().filter(|present| present.part == Part::Current).map(|present| present.task)
     }
 
-    /// The tasks that wait for an instance.
+    /// Returns the tasks that are queued for an instance.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Task> {
         self.present.iter().map(|present| present.task).filter(|task| task.is_queued())
     }
 
-    /// Tasks that spread does not count when it places their successors.
+    /// Returns the tasks that will be stopped, which the spread strategies ignore when placing their replacements.
     pub(super) fn not_staying(&self) -> BTreeSet<TaskId> {
         let going = self.present.iter().filter(|present| present.part != Part::Current);
         going.map(|present| present.task.id).chain(self.orphans.iter().copied()).collect()
@@ -217,7 +221,7 @@ impl<'a> Census<'a> {
 // === impl Present ===
 
 impl Present<'_> {
-    /// Its place in the order of stopping.
+    /// Returns the task's class in the scale-in order.
     pub(super) fn standing(&self) -> Standing {
         match self.fitness {
             _ if self.is_on_draining => Standing::Draining,
@@ -228,15 +232,16 @@ impl Present<'_> {
         }
     }
 
-    /// Whether it can be spared without mistaking one that is dead for one that lives.
+    /// Returns whether the task's status can be trusted for scale-in. It cannot just after its instance has
+    /// reconnected, when the task may have died unnoticed.
     pub(super) fn is_settled(&self) -> bool {
         !self.is_settling
     }
 }
 
-/// The tasks in whose place others were started that are there and should run.
+/// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
 fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
-    // Few tasks are successors, and only those are looked up.
+    // Few tasks are replacements, so filter on that first to avoid instance lookups for the rest.
     let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
     let there = successors.filter(|(task, _)| {
         task.desired == DesiredStatus::Running && !task.is_stopped() && view.is_reachable(task)
@@ -244,12 +249,14 @@ fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
     there.map(|(_, replaced)| replaced).collect()
 }
 
-/// Whether it counts against the ceiling: a task that was told to stop does until its agent says that it is stopping.
+/// Returns whether the task counts against `maximumPercent`. A task that should stop counts until its agent reports
+/// that it is stopping.
 fn occupies(task: &Task) -> bool {
     task.observed.last_status <= TaskStatus::Running
 }
 
-/// Whether it ended by itself in the last round of crashes that were counted.
+/// Returns whether a stopped task crashed or failed its health checks in the primary deployment's latest round of
+/// crashes.
 pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deployment) -> bool {
     if is_failure_of_last_round(task, primary) {
         return true;
@@ -261,7 +268,7 @@ pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deploy
     primary.last_crash_at.is_some() && ended_at >= primary.last_crash_at
 }
 
-/// Whether it was found to fail its health checks in the last round of failures that were counted.
+/// Returns whether the task was marked unhealthy in the primary deployment's latest round of failures.
 fn is_failure_of_last_round(task: &Task, primary: &Deployment) -> bool {
     task.deployment() == Some(primary.id)
         && task.unhealthy_at.is_some()
@@ -275,7 +282,7 @@ pub(super) fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Opti
     }
 }
 
-/// The task definitions met so far: there are few of them and many tasks.
+/// A cache of task definition lookups, since many tasks share few definitions.
 struct Definitions<'a> {
     view: &'a State,
     known: BTreeMap<&'a TaskDefinitionKey, Option<&'a TaskDefinition>>,

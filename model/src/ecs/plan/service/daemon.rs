@@ -1,15 +1,16 @@
-//! DAEMON services: one task on every instance that matches.
+//! Plans DAEMON services, which run one task on every matching instance.
 //!
-//! An instance matches when it is ACTIVE and connected and has what the task definition and the constraints ask for,
-//! whether or not there is room: room is kept for daemons by the placer (see `plan::placement::reserve`). Each instance
-//! is looked at alone; only stopping old tasks during a deployment is bounded by the minimum of healthy ones among them
-//! all. There is never more than one task on an instance: the old one stops before the new one starts.
+//! An instance matches if it is ACTIVE and connected, and satisfies the task definition and the placement constraints.
+//! Free capacity does not matter, because the placer reserves it for daemons (see `plan::placement::reserve`). Each
+//! instance is planned independently, except that the minimum healthy percentage over all instances limits how many old
+//! tasks a deployment stops. An instance never has more than one task: the old task stops before the new one starts.
 //!
-//! * On a DRAINING instance the task stays until every other task has left: first to start, last to stop.
-//! * On a lost instance nothing is decided: nobody knows what became of its task.
+//! * On a DRAINING instance, the daemon task stays until all other tasks have stopped: it is the first to start and the
+//!   last to stop.
+//! * Nothing is planned for a lost instance, because the status of its task is unknown.
 //! * A task on an instance that no longer matches is stopped.
-//! * A managed daemon ([`crate::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after each
-//!   batch. After a deployment that failed without a rollback, it replaces none but still fills vacant instances.
+//! * A managed daemon ([`crate::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after
+//!   each batch. After a deployment that failed without a rollback, it replaces none but still fills vacant instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,15 +40,16 @@ use crate::ecs::view::launch;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 
-/// What it means that every instance has its task.
+/// What happens to the deployment once every matching instance runs its daemon task.
 pub(super) enum End {
-    /// The deployment is the one to reach: it is completed, and this step ends the service deployment.
+    /// The deployment is the rollout's target, so it completes. The step, if any, ends the service deployment.
     Reached(Option<RolloutStep>),
-    /// A hook has yet to say whether another deployment may take its place, or whether it may stay; or it is baking.
+    /// The deployment does not complete yet, because a lifecycle hook has not finished or the bake time has not
+    /// elapsed.
     Kept,
 }
 
-/// Plans for one ACTIVE DAEMON service, whose `primary` deployment is the one in force.
+/// Plans one ACTIVE DAEMON service. `primary` is the deployment whose tasks should be running now.
 pub(super) fn plan(
     view: &State,
     service: &Service,
@@ -71,7 +73,7 @@ pub(super) fn plan(
     round.plan
 }
 
-/// One look at a DAEMON service.
+/// The state of one planning pass over a DAEMON service.
 struct Round<'a> {
     view: &'a State,
     service: &'a Service,
@@ -82,28 +84,28 @@ struct Round<'a> {
     plan: Plan,
 }
 
-/// What there is, and what is to become of it.
+/// A DAEMON service's instances and tasks, classified by the action that they need.
 #[derive(Default)]
 struct Survey {
-    /// Instances that match.
+    /// The number of instances that should run the daemon.
     matching: u32,
-    /// Those of them with a task that is healthy, of whichever deployment.
+    /// The number of matching instances with a healthy task of any deployment.
     healthy: u32,
-    /// Those that have what they should: one task of the primary deployment, healthy.
+    /// The number of matching instances whose only task is a healthy task of the primary deployment.
     settled: u32,
-    /// Those that lack a task and have room for one to come.
+    /// The matching instances that have no daemon task, so that one can be started.
     vacant: Vec<InstanceId>,
-    /// Tasks of earlier deployments on instances that match: whether they are healthy.
+    /// The tasks of earlier deployments on matching instances, each with whether it is healthy.
     old: Vec<(TaskId, bool)>,
-    /// Tasks that have to go at once.
+    /// The tasks to stop immediately.
     surplus: Vec<TaskId>,
     /// Tasks whose health check fails.
     unhealthy: Vec<TaskId>,
-    /// Whether tasks are on their way out or stay only until others have left.
+    /// Whether any task is stopping, or remains on a DRAINING instance only until the other tasks there have stopped.
     is_leaving: bool,
-    /// Deployments of which any task is not over.
+    /// The deployments that still have a task that has not stopped.
     deployments: BTreeSet<DeploymentId>,
-    /// Instances on which the last task ended by itself.
+    /// The instances whose daemon task failed in the latest round of crashes. The crash backoff applies to these.
     crashed: BTreeSet<InstanceId>,
 }
 
@@ -112,7 +114,7 @@ struct Survey {
 struct Here<'a> {
     current: Vec<(&'a Task, Fitness)>,
     old: Vec<(&'a Task, Fitness)>,
-    /// It should stop and has not begun to.
+    /// Whether the instance has a daemon task that should stop but has not begun stopping.
     is_occupied: bool,
 }
 
@@ -127,7 +129,8 @@ impl<'a> Round<'a> {
             let here = by_instance.remove(&instance.id).unwrap_or_default();
             match instance.status {
                 InstanceStatus::Active if !instance.connected => {}
-                // No replacement could start there, so what runs stays until the instance recovers.
+                // No replacement could start on an impaired instance, so its running task is kept until the instance
+                // recovers.
                 InstanceStatus::Active if instance.health.checks.impairment().is_some() => {
                     let running = u32::from(here.wanted().any(Task::is_running));
                     survey.matching += running;
@@ -146,7 +149,7 @@ impl<'a> Round<'a> {
         survey
     }
 
-    /// The tasks of the service that are not over, by instance.
+    /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `survey`.
     fn tasks(&mut self, survey: &mut Survey) -> BTreeMap<InstanceId, Here<'a>> {
         let grace = self.service.spec.health_check_grace_period_seconds.unwrap_or(0);
         let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
@@ -180,7 +183,8 @@ impl<'a> Round<'a> {
         by_instance
     }
 
-    /// Last to stop: when no other task is left, or none but those of other daemons.
+    /// Classifies the daemon's tasks on a DRAINING instance. They stop only once all non-daemon tasks there have
+    /// stopped.
     fn survey_draining(&self, instance: &ContainerInstance, here: &Here<'_>, survey: &mut Survey) {
         let is_daemon = |task: &Task| {
             let service = task.service().and_then(|key| self.view.service(&key));
@@ -228,7 +232,8 @@ impl<'a> Round<'a> {
         if vacant.is_empty() {
             return Placed::default();
         }
-        // What must hold of the instance does; that each has one only is what this planner sees to.
+        // No placement rules are needed: the instances already match the constraints, and this planner itself ensures
+        // one task per instance.
         let rules = PlacementRules::default();
         let leaving = BTreeSet::new();
         let mut placer = Placer::new(&Request {
@@ -266,8 +271,9 @@ impl<'a> Round<'a> {
         Decision::given(How::Daemon, zone)
     }
 
-    /// Whether the deployment of a managed daemon waits for its bake time, counted from the newest task's start. Instances
-    /// that joined since it began do not count, or a growing fleet would keep it waiting.
+    /// Returns whether a managed daemon's deployment is in its bake time, counted from the newest task's start.
+    /// Instances that joined after the deployment began are ignored, because a growing fleet would otherwise prolong
+    /// the bake time indefinitely.
     fn is_baking(&mut self) -> bool {
         let (view, key, primary) = (self.view, &self.service.key, self.primary);
         let time = view.daemons().settings(key, primary.id).map(Settings::bake_time).unwrap_or_default();
@@ -352,12 +358,12 @@ impl<'a> Round<'a> {
 // === impl Survey ===
 
 impl Survey {
-    /// Takes in an instance that matches.
+    /// Adds a matching instance and its daemon tasks to the survey.
     fn add(&mut self, id: InstanceId, here: &Here<'_>) {
         let is_healthy = |(_, fitness): &&(&Task, Fitness)| *fitness == Fitness::Healthy;
         let healthy = here.current.iter().chain(&here.old).find(is_healthy);
         self.healthy += u32::from(healthy.is_some());
-        // The oldest has proven itself for longest.
+        // Keep the oldest task, since it has the longest record of working.
         let keeper = here.current.iter().min_by_key(|(task, _)| (task.created_at, task.id));
         match keeper {
             Some((keeper, fitness)) => {

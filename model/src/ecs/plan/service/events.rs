@@ -1,4 +1,4 @@
-//! The texts of service events, and whether one was recorded already. Source: ECS service event messages.
+//! Builds the texts of service events, and detects duplicate events. Source: ECS service event messages.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use crate::ecs::service::rollout::TaskFailure;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
 
-/// An event that still holds is recorded again after this long. Source: ECS developer guide, service event messages.
+/// The interval after which a service event is repeated if its condition persists. Source: ECS developer guide, service
+/// event messages.
 const REPEATED_AFTER: Duration = Duration::from_secs(6 * 3600);
 
 pub(super) fn steady(service: &Service) -> NewEvent {
@@ -34,7 +35,7 @@ pub(super) fn crash_loop(service: &Service) -> NewEvent {
         .with(format!("(service {}) is unable to consistently start tasks successfully.", service.key.name))
 }
 
-/// What tasks in PROVISIONING wait for. `why` is one or more sentences.
+/// Returns the service event for PROVISIONING tasks that wait for capacity. `why` is one or more full sentences.
 pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
     format!("(service {}) is waiting for capacity from the {supply}. {why}", service.key.name)
 }
@@ -45,15 +46,16 @@ pub(super) fn timed_out(service: &Service) -> NewEvent {
         .with(format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity."))
 }
 
-/// Why the circuit breaker gives a deployment up. Source: ECS, `rolloutStateReason`.
+/// The reason given when the circuit breaker fails a deployment. Source: ECS, `rolloutStateReason`.
 pub(super) const BREAKER: &str = "ECS deployment circuit breaker: tasks failed to start.";
 
-/// Why a deployment is given up whose alarm rings.
+/// Returns the reason given when a firing alarm fails a deployment.
 pub(super) fn alarm(name: &str) -> String {
     format!("alarm detected: {name} is in the state ALARM.")
 }
 
-/// People think otherwise that their alarms protect them.
+/// Returns the service event that warns that a deployment ignores its alarms. Without it, users would assume that the
+/// alarms protect them.
 pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
     format!(
         "(service {}) (deployment {deployment}) is ignoring its alarms: {alarm} was in the state ALARM when \
@@ -62,7 +64,8 @@ pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm:
     )
 }
 
-/// Why a deployment does not begin whose traffic is divided already.
+/// Returns the reason given when a deployment cannot start because a listener rule already splits traffic between both
+/// target groups.
 pub(super) fn is_divided(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
     let (left, right) = (percent(ALL - share), percent(share));
     format!(
@@ -71,7 +74,7 @@ pub(super) fn is_divided(rule: &str, [one, other]: [&str; 2], share: u32) -> Str
     )
 }
 
-/// Why traffic does not move on.
+/// Returns the service event for a traffic shift that is paused because a listener rule was changed externally.
 pub(super) fn weights_changed(
     service: &Service,
     deployment: DeploymentId,
@@ -95,11 +98,12 @@ fn percent(share: u32) -> f64 {
     f64::from(share) / 10.0
 }
 
-/// Why a deployment is given up of which no task could ever run.
+/// The reason given when a deployment fails because no instance could ever run its tasks.
 pub(super) const NOWHERE: &str =
     "no container instance is large enough for a task, or has the attributes it requires.";
 
-/// ECS's words for what the circuit breaker found, those of others as they are.
+/// Formats a failure reason as a `rolloutStateReason`: `NOWHERE` gets ECS's circuit breaker prefix, and other reasons
+/// are unchanged.
 pub(super) fn rollout_reason(reason: &str) -> String {
     if reason == NOWHERE { format!("ECS deployment circuit breaker: {reason}") } else { reason.to_owned() }
 }
@@ -109,7 +113,7 @@ pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &str) 
     format!("(service {}) (deployment {deployment}) deployment failed: {reason}", service.key.name)
 }
 
-/// What failed first, and what it said last.
+/// Returns the service event that describes a deployment's first failed task, with its last log lines.
 pub(super) fn first_failure(service: &Service, deployment: DeploymentId, failure: &TaskFailure) -> String {
     let lines = failure.last_log_lines.join(" | ");
     let lines = if lines.is_empty() { lines } else { format!(" Last log lines: {lines}") };
@@ -126,7 +130,7 @@ pub(super) fn rolling_back(service: &Service, to: DeploymentId) -> String {
     format!("(service {}) rolling back to deployment {to}.", service.key.name)
 }
 
-/// Why the deployment that is gone back to is in progress again.
+/// Returns the `rolloutStateReason` for the earlier deployment that a rollback puts back in progress.
 pub(super) fn rolling_back_reason(reason: &str, to: DeploymentId) -> String {
     if reason == BREAKER || reason == NOWHERE {
         format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
@@ -135,7 +139,7 @@ pub(super) fn rolling_back_reason(reason: &str, to: DeploymentId) -> String {
     }
 }
 
-/// When tasks are started again after several failed in a row.
+/// Returns the service event that announces the next start attempt after several consecutive failures.
 pub(super) fn next_attempt(
     service: &Service,
     deployment: &Deployment,
@@ -151,17 +155,18 @@ pub(super) fn next_attempt(
     )
 }
 
-/// Why a task stops that its service no longer wants.
+/// Returns the stop reason for a task that its service stops for scale-in or a deployment.
 pub(super) fn scaling_reason(deployment: DeploymentId) -> String {
     format!("Scaling activity initiated by (deployment {deployment})")
 }
 
-/// Why a task stops that its health check fails.
+/// The stop reason for a task that fails its health check.
 pub(super) const UNHEALTHY_REASON: &str = "Task failed container health checks";
 
-/// Whether an event says something that is not said yet: nothing to the same effect was recorded since the deployment
-/// began or the service was last steady, or only long ago. What the newest event says is never new: it would not be
-/// recorded, and so asked for again and again.
+/// Returns whether `event` should be recorded. It is a duplicate if an equivalent event was recorded within
+/// `REPEATED_AFTER`, and since the deployment began or the service was last steady.
+///
+/// A repeat of the newest event is always a duplicate: `apply` would drop it, so the planner would propose it for ever.
 pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, event: &str) -> bool {
     if service.events.back().is_some_and(|newest| newest.message == event) {
         return false;

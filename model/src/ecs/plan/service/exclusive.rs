@@ -20,7 +20,8 @@ const LOST_REASON: &str = "The container instance was lost, and the service runs
 // === impl Round ===
 
 impl<'a> Round<'a, '_> {
-    /// Stops the tasks that must exit before others start. Returns whether any of them may still be running.
+    /// Stops the tasks that must exit before their replacements start. Returns whether any of them may still be
+    /// running.
     pub(super) fn awaits_predecessors(&mut self, census: &Census<'a>, texts: &mut Vec<NewEvent>) -> bool {
         let (view, service) = (self.view, self.service);
         let Some(definition) = view.task_definition(&self.primary.task_definition) else { return false };
@@ -47,7 +48,8 @@ impl<'a> Round<'a, '_> {
         is_waiting
     }
 
-    /// Whether a task on a lost instance still blocks its replacement. Without `atMostOne` its volume decides that.
+    /// Returns whether a task on a lost instance still blocks its replacement. Without `atMostOne`, the task's
+    /// persistent volume decides that.
     fn awaits_lost(&mut self, task: &Task, texts: &mut Vec<NewEvent>) -> bool {
         let service = self.service;
         if !service.settings.at_most_one {
@@ -88,7 +90,7 @@ impl<'a> Round<'a, '_> {
             |present: &&Present<'_>| present.part != Part::Current && !self.is_protected(present);
         let mut outgoing: Vec<&Present<'_>> = census.present.iter().filter(is_outgoing).collect();
         let surplus = (census.present.len() - census.waiting().count()).saturating_sub(desired);
-        // A running task is better than none, so it stays while its replacement has nowhere to go.
+        // A running task is better than none, so keep the old task while its replacement cannot be placed.
         if outgoing.len() > surplus && !self.can_replace(census, definition, texts) {
             outgoing.truncate(surplus);
         }
@@ -101,7 +103,8 @@ impl<'a> Round<'a, '_> {
         push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
     }
 
-    /// Whether some instance can take a new task once the old ones have exited. Records the reason if none can.
+    /// Returns whether some instance can take a new task once the old tasks have exited. Records the reason if none
+    /// can.
     fn can_replace(
         &mut self,
         census: &Census<'a>,

@@ -1,4 +1,5 @@
-//! When a task counts as healthy, and when that may change without anybody reporting anything.
+//! Decides whether a service task counts as healthy, and when that result will change through the passage of time
+//! alone.
 
 use std::time::Duration;
 
@@ -10,33 +11,33 @@ use crate::ecs::task_definition::Facts;
 use crate::elbv2::Standing;
 use crate::plan::Policy;
 
-/// How fit a task is to serve.
+/// A service task's readiness to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fitness {
-    /// Not RUNNING yet, or not any more.
+    /// The task is not RUNNING: it is still starting or already stopping.
     Pending,
-    /// RUNNING, and its health check fails.
+    /// The task is RUNNING, but fails its health check.
     Unhealthy,
-    /// RUNNING, and not known to be healthy yet.
+    /// The task is RUNNING, but is not yet known to be healthy.
     Warming,
-    /// RUNNING and healthy.
+    /// The task is RUNNING and healthy.
     Healthy,
 }
 
-/// What is needed to tell.
+/// The inputs for evaluating the health of a service's tasks.
 pub(super) struct Examination<'a> {
     pub(super) now: Timestamp,
     pub(super) policy: &'a Policy,
-    /// How long after its start a task may fail its health checks.
+    /// The health check grace period: how long after a task's start failed health checks are ignored.
     pub(super) grace: Duration,
-    /// Its load balancers, if it has any, have to find it healthy as well.
+    /// The tasks' service. If it has load balancers, their health checks must pass as well.
     pub(super) service: &'a Service,
 }
 
-/// A judgement, and when it will be another by the passing of time alone.
+/// The result of evaluating a task's health, and the time at which it will change without a new report.
 pub(super) struct Verdict {
     pub(super) fitness: Fitness,
-    /// It was there before its instance was lost, and its agent has not had time to say what became of it.
+    /// Whether the task's instance has just reconnected, and the agent has not had time to report the task's status.
     pub(super) is_settling: bool,
     pub(super) changes_at: Option<Timestamp>,
 }
@@ -44,7 +45,7 @@ pub(super) struct Verdict {
 // === impl Examination ===
 
 impl Examination<'_> {
-    /// Judges a task on an instance that answers.
+    /// Evaluates the health of a task on a connected instance.
     pub(super) fn judge(&self, task: &Task, facts: Option<&Facts>, instance: &ContainerInstance) -> Verdict {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
@@ -72,7 +73,7 @@ impl Examination<'_> {
                 return (Fitness::Warming, None);
             }
             Some(Standing::Unhealthy) => return self.until(started_at.plus(self.grace), Fitness::Unhealthy),
-            // Whoever answers requests is up.
+            // Without a container health check, passing the load balancer's health check is enough.
             Some(Standing::Healthy) if !is_checked => return (Fitness::Healthy, None),
             None | Some(Standing::Healthy | Standing::Released) => {}
         }
@@ -84,13 +85,14 @@ impl Examination<'_> {
         }
     }
 
-    /// Warming until `at`, `then` afterwards.
+    /// Returns `Warming` before the time `at`, and `then` from that time on.
     fn until(&self, at: Timestamp, then: Fitness) -> (Fitness, Option<Timestamp>) {
         if self.now < at { (Fitness::Warming, Some(at)) } else { (then, None) }
     }
 }
 
-/// When it became RUNNING. Its host's clock, which says so, may be behind.
+/// Returns when the task became RUNNING, but no earlier than its creation, because the reporting host's clock may be
+/// behind.
 pub(super) fn started_at(task: &Task) -> Timestamp {
     task.observed.started_at.max(Some(task.created_at)).unwrap_or_default()
 }

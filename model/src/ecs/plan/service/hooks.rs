@@ -1,4 +1,4 @@
-//! What a service deployment waits for at a stage: its hooks, one after another.
+//! Runs the lifecycle hooks of a service deployment's stage, one after another.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,20 +22,20 @@ use crate::ecs::view::capacity_provider::Supply;
 use crate::ecs::view::launch::{self, Launching};
 use crate::state::State;
 
-/// Whether a deployment may leave a stage.
+/// Whether the lifecycle hooks of a stage allow the deployment to leave that stage.
 pub(super) enum Gate {
-    /// It may.
+    /// All hooks have passed, so the deployment may continue.
     Open,
-    /// It may not yet, and there is nothing to do about it now.
+    /// A hook is still pending, and there is nothing to plan for it now.
     Closed,
-    /// It may not yet, and the plan has something to do about it.
+    /// A hook is still pending, and a command for it was added to the plan.
     Moves,
-    /// It may not, ever.
+    /// A hook failed for the given reason, so the deployment cannot continue.
     Failed(String),
 }
 
-/// Stops the tasks of hooks that nobody waits for any more: their service deployment is over, or was given another, or
-/// they took too long.
+/// Returns a command that stops leftover lifecycle hook tasks: those that timed out, or whose service deployment has
+/// ended or was superseded.
 pub(super) fn stray(view: &State, service: &Service) -> Option<Command> {
     let key = &service.key;
     let open: BTreeSet<TaskId> = service.records.current().map(open_tasks).unwrap_or_default();
@@ -69,7 +69,8 @@ impl Round<'_, '_> {
         self.plan.commands.extend(stray(self.view, self.service));
     }
 
-    /// Runs the hooks of a stage. Where several revisions have tasks, those of their reconciliation come before all others.
+    /// Runs the lifecycle hooks of a stage. If several source revisions have tasks, the `ReconcileService` hooks run
+    /// before the `PreScaleUp` hooks.
     pub(super) fn pass(&mut self, record: &ServiceDeployment, stage: Stage) -> Gate {
         if stage == Stage::PreScaleUp && record.sources.len() > 1 {
             let reconciled = self.pass(record, Stage::ReconcileService);
@@ -129,7 +130,7 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Starts the task of a hook, whose id was decided before, and looks how it ended.
+    /// Starts a hook's task under the id chosen earlier, or records the hook's result once the task has stopped.
     fn attend_task(&mut self, run: &HookRun, hook: &Hook, id: TaskId) -> Gate {
         let Some(task) = self.view.task(id) else { return self.start_hook(hook, id) };
         if !task.is_stopped() {
@@ -177,7 +178,7 @@ impl Round<'_, '_> {
             Ok((instance, decision)) => {
                 (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
             }
-            // The hook's timeout ends the wait.
+            // Queue the task without a deadline, because the hook's own timeout ends the wait.
             Err(_)
                 if Supply::of(view, cluster, launching.is_fargate, pool).is_some()
                     && view.queued_in(cluster).count() < QUEUED_TASKS =>

@@ -1,7 +1,8 @@
-//! Places the tasks of a deployment on the instances of their providers.
+//! Places a deployment's tasks on the instances of their capacity providers.
 //!
-//! A task that fits nowhere waits in PROVISIONING if something adds instances for it (see [`Supply`]). It counts as a current
-//! task that is pending. The service's own planner places it, before any new task, and stops it at its deadline.
+//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`Supply`]). It counts as a
+//! pending task of the deployment. The service's own planner places it before any new task, and stops it at its
+//! deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,25 +25,25 @@ use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::view::capacity_provider::{Supply, is_pinned, strategy_hint};
 use crate::ecs::view::launch::{self, Launching};
 
-/// The tasks that are left without an instance.
+/// A summary of the tasks that a planning pass could not place.
 #[derive(Default)]
 pub(super) struct Shortfall {
-    /// How many, waiting or not.
+    /// The number of unplaced tasks, whether or not they are queued.
     pub(super) unplaced: u32,
-    /// Some of them wait for instances that can be expected.
+    /// Whether some unplaced tasks wait for a capacity provider that can still scale out.
     pub(super) is_growing: bool,
-    /// How many this plan queues.
+    /// The number of tasks that this plan adds to the queue.
     queued: usize,
-    /// Why the first of them fits nowhere.
+    /// The reasons why the first unplaced task fits on no instance.
     refusals: Option<Refusals>,
 }
 
-/// The tasks that need an instance of one provider.
+/// The tasks that need an instance of one capacity provider.
 #[derive(Default)]
 pub(super) struct Demand<'a> {
-    /// Oldest first.
+    /// The tasks that are already queued, oldest first.
     pub(super) waiting: Vec<&'a Task>,
-    /// Those that do not exist yet.
+    /// The tasks that this plan would create.
     pub(super) new: Vec<Task>,
 }
 
@@ -62,7 +63,7 @@ impl<'a> Round<'a, '_> {
             let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
             let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
             let surplus = census.current().count().saturating_sub(desired).min(kept.len());
-            // The newest go first, within the proportions of the strategy.
+            // Dismiss the newest tasks first, preserving the proportions of the capacity provider strategy.
             kept.sort_by_key(|task| task.created_at);
             let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
             kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
@@ -78,7 +79,7 @@ impl<'a> Round<'a, '_> {
         !ids.is_empty()
     }
 
-    /// Places the tasks that wait and `count` new ones.
+    /// Places the service's queued tasks and `count` new tasks.
     pub(super) fn place(
         &mut self,
         census: &Census<'a>,
@@ -118,7 +119,7 @@ impl<'a> Round<'a, '_> {
         shortfall
     }
 
-    /// The tasks that wait and `count` new ones, by the provider whose instances they need.
+    /// Groups the service's queued tasks and `count` new tasks by capacity provider.
     pub(super) fn demands(
         &mut self,
         census: &Census<'a>,
@@ -130,7 +131,7 @@ impl<'a> Round<'a, '_> {
         waiting.sort_by_key(|task| task.created_at);
         waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
         let mut division = Division::new(self.launching().strategy, census.current());
-        // Tasks of the same provider share their parts.
+        // Tasks of the same capacity provider are cloned from one template, so that they share its allocations.
         let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
         for _ in 0..count {
             let provider = division.add();
@@ -145,7 +146,8 @@ impl<'a> Round<'a, '_> {
         demands
     }
 
-    /// Queues the tasks that fit nowhere if they may wait, stops those whose deadline has passed, and says why.
+    /// Handles tasks that fit on no instance: queues them if they may wait, stops those past their deadline, and adds a
+    /// service event with the reason.
     pub(super) fn leave_unplaced(
         &mut self,
         (pool, demand): (Option<&str>, Demand<'a>),
@@ -187,7 +189,7 @@ impl<'a> Round<'a, '_> {
         shortfall.refusals.get_or_insert(refusals);
     }
 
-    /// Stores with the service why its tasks fit nowhere, or that they all do.
+    /// Stores on the service why its tasks could not be placed, or clears the stored reason if all were placed.
     pub(super) fn record_shortfall(&mut self, shortfall: &mut Shortfall) {
         let placed =
             Placed { tasks: Vec::new(), unplaced: shortfall.unplaced, refusals: shortfall.refusals.take() };

@@ -1,4 +1,4 @@
-//! Keeping with a service why its tasks found no place.
+//! Stores on a service the reasons why its tasks could not be placed.
 
 use super::start::Placed;
 use crate::command::Command;
@@ -6,7 +6,8 @@ use crate::core::time::Timestamp;
 use crate::ecs::command::RecordRefusal;
 use crate::ecs::service::Service;
 
-/// What to record of an attempt to place tasks; nothing when it is recorded already.
+/// Returns the command that stores the result of a placement attempt on the service, or `None` if the stored result is
+/// unchanged.
 pub(super) fn to_record(service: &Service, placed: &Placed, now: Timestamp) -> Option<Command> {
     let refused = placed.refusals.as_ref().map(|refusals| refusals.recorded(now, placed.unplaced));
     let is_known = match (&service.refused, &refused) {

@@ -1,6 +1,6 @@
-//! How the service deployment under way goes on: through its stages and their hooks, to its end, or back.
+//! Advances the service deployment in progress through its stages and lifecycle hooks, to completion or rollback.
 //!
-//! Decided before anything is started or stopped: a deployment that is given up starts nothing more.
+//! This runs before any task is started or stopped, so that a failed deployment starts no more tasks.
 
 use super::alarms::Verdict;
 use super::census::{Census, Part};
@@ -23,14 +23,15 @@ use crate::ecs::view::fargate;
 use crate::ecs::view::launch::{Launching, is_in_pool};
 use std::time::Duration;
 
-/// How long a deployment of tasks that fit nowhere waits for instances before it is said to have failed.
+/// How long a deployment whose tasks fit on no instance waits for new instances before it is marked as failed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// After so many tasks in a row whose image cannot be pulled a deployment is said to have failed, circuit breaker or not.
+/// The number of consecutive image pull failures after which a deployment is marked as failed, even without a circuit
+/// breaker.
 const PULL_FAILURES: u32 = 3;
 
-/// The deployment whose tasks are kept running: the primary one, or the one before it as long as the primary one may not
-/// start any.
+/// Returns the deployment whose tasks are kept running: the primary one, or the previous one while a lifecycle hook
+/// blocks the primary one from starting tasks.
 pub(super) fn in_force<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
     let is_held = service.records.current().is_some_and(|record| {
         record.is_forward()
@@ -43,7 +44,7 @@ pub(super) fn in_force<'a>(service: &'a Service, primary: &'a Deployment) -> &'a
     before.filter(|_| is_held).unwrap_or(primary)
 }
 
-/// Whether hooks are asked before any task of the target starts.
+/// Returns whether lifecycle hooks must run before the target deployment starts any task.
 fn begins_with_hooks(service: &Service, record: &ServiceDeployment) -> bool {
     let at = |stage| service.settings.hooks_at(stage).next().is_some();
     at(Stage::PreScaleUp) || (record.sources.len() > 1 && at(Stage::ReconcileService))
@@ -52,12 +53,13 @@ fn begins_with_hooks(service: &Service, record: &ServiceDeployment) -> bool {
 // === impl Round ===
 
 impl Round<'_, '_> {
-    /// The service deployment under way.
+    /// Returns the service deployment in progress, if any.
     pub(super) fn record(&self) -> Option<&ServiceDeployment> {
         self.service.records.current()
     }
 
-    /// Whether tasks of the primary deployment have to wait for a hook.
+    /// Returns whether the new deployment may not start tasks yet, because it is still in the `PreScaleUp` stage with
+    /// hooks or a traffic shift to prepare.
     pub(super) fn is_held(&self) -> bool {
         let before_start =
             |record: &ServiceDeployment| record.is_forward() && record.stage == Stage::PreScaleUp;
@@ -66,21 +68,21 @@ impl Round<'_, '_> {
         })
     }
 
-    /// Whether tasks that are replaced stay as long as they are not in the way: a hook has yet to say whether their
-    /// successors are any good.
+    /// Returns whether old tasks keep running unless they block new ones, because a `PostScaleUp` hook or a traffic
+    /// shift has yet to validate their replacements.
     pub(super) fn spares_old(&self) -> bool {
         let has_hooks = || self.service.settings.hooks_at(Stage::PostScaleUp).next().is_some();
         let is_on_its_way = |record: &ServiceDeployment| record.is_forward() && record.stage < Stage::CleanUp;
         self.record().is_some_and(is_on_its_way) && (self.keeps_old() || has_hooks())
     }
 
-    /// Takes the service deployment one step further. True when that is all there is to plan in this round, because
-    /// what follows depends on it.
+    /// Advances the service deployment by one step. Returns true if the planning pass must end here, because further
+    /// planning depends on that step.
     pub(super) fn plan_rollout(&mut self, census: &Census<'_>, counts: &Counts) -> bool {
         let unhealthy = newly_unhealthy(census);
         if !unhealthy.is_empty() {
             let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
-            // Half of it, because `apply` measures a moment later.
+            // Use half of `STABLE_RUN` as a margin, because `apply` measures the task's run time slightly later.
             let is_late = self.record().is_some()
                 && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
             let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
@@ -137,8 +139,9 @@ impl Round<'_, '_> {
         self.plan_stage(&record, counts)
     }
 
-    /// A way back that cannot be gone, or on which as many tasks fail as the circuit breaker allows, is at its end. The
-    /// scheduler goes on trying: there is nothing better to run.
+    /// Marks a rollback as failed if it cannot succeed, or if its task failures reach the circuit breaker's threshold.
+    /// Returns whether it failed. The scheduler keeps starting its tasks regardless, because there is no better
+    /// revision to run.
     fn plan_way_back(&mut self, back: &Rollback, census: &Census<'_>) -> bool {
         let (service, target) = (self.service, self.target);
         let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
@@ -193,14 +196,15 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Whether as many tasks of the primary deployment are healthy as a success takes.
+    /// Returns whether the primary deployment has enough healthy tasks to succeed.
     pub(super) fn is_up(&self, counts: &Counts) -> bool {
         let early = self.service.settings.early_success;
         let needed = early.map_or(counts.desired, |early| early.needed(counts.desired).min(counts.desired));
         counts.current_healthy >= needed
     }
 
-    /// Whether the deployment counts as done though it is not: enough tasks are healthy.
+    /// Returns whether the early success setting lets the deployment succeed before it has finished, because enough
+    /// tasks are healthy.
     pub(super) fn succeeds_early(&self, census: &Census<'_>, counts: &Counts) -> bool {
         let Some(early) = self.service.settings.early_success else { return false };
         let is_cleaned_up = || census.present.iter().all(|present| present.part != Part::Old);
@@ -210,13 +214,14 @@ impl Round<'_, '_> {
             && (!early.after_cleanup || is_cleaned_up())
     }
 
-    /// Whether no hook of the service deployment under way has anything left to say.
+    /// Returns whether the service deployment in progress has no lifecycle hooks left to wait for.
     pub(super) fn is_past_hooks(&self) -> bool {
         let forward = self.record().filter(|record| record.is_forward());
         !self.is_held() && forward.is_none_or(|record| record.stage == Stage::CleanUp || !self.spares_old())
     }
 
-    /// The end of the service deployment, once its last deployment is done.
+    /// Returns the step that ends the service deployment (or its rollback) successfully, for use once the primary
+    /// deployment has finished.
     pub(super) fn success(&self) -> Option<RolloutStep> {
         let record = self.record()?;
         let status = match record.rollback {
@@ -234,7 +239,7 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Ends the way forward: back, when that is wanted and there is anything to go back to.
+    /// Fails the deployment, and rolls it back if `goes_back` is set and there is an earlier revision to return to.
     pub(super) fn give_up(&mut self, reason: &str, goes_back: bool) -> bool {
         let (service, target) = (self.service, self.target);
         let mut advance = AdvanceService { steady: false, ..advance(service) };
@@ -275,8 +280,8 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Whether tasks are missing that would not even fit if the instances were empty; there has to be an instance to
-    /// say so, and some time for others to come.
+    /// Returns whether the target deployment has no tasks, and they would not fit even on an empty instance. This
+    /// requires at least one instance, and allows `PATIENCE` for more to join.
     fn fits_nowhere(&self, census: &Census<'_>) -> bool {
         let is_due = self.now.since(self.target.created_at) >= PATIENCE;
         let is_missing = self.service.desired_count > 0
@@ -293,7 +298,7 @@ impl Round<'_, '_> {
         let (view, cluster) = (self.view, &self.service.key.cluster);
         let launching = Launching::of(view, self.service, self.target.id);
         let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
-        // A larger instance may come.
+        // The capacity provider may still add a larger instance.
         if pools.iter().any(|pool| Supply::of(view, cluster, is_fargate, *pool).is_some()) {
             return false;
         }
@@ -306,8 +311,8 @@ impl Round<'_, '_> {
         instances.peek().is_some() && !instances.any(could)
     }
 
-    /// What is to be said of a deployment that cannot succeed as things are, though nothing gives it up: the scheduler
-    /// goes on trying, and whoever waits for it need not.
+    /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,
+    /// but reporting the reason lets clients stop waiting.
     pub(super) fn hopeless(&self, census: &Census<'_>) -> Option<String> {
         let deployment = self.target;
         if let Some(failure) = &deployment.trouble.last_failure {
@@ -321,7 +326,7 @@ impl Round<'_, '_> {
     }
 }
 
-/// Tasks that fail their health checks and were not counted yet.
+/// Returns the tasks that fail their health checks and have not yet been counted as failures.
 fn newly_unhealthy(census: &Census<'_>) -> Vec<TaskId> {
     let unhealthy = census.present.iter().filter(|present| {
         present.part == Part::Unhealthy
@@ -331,8 +336,8 @@ fn newly_unhealthy(census: &Census<'_>) -> Vec<TaskId> {
     unhealthy.map(|present| present.task.id).collect()
 }
 
-/// Whether a task that was started after the last failure has become healthy. One that crashes again and again has to
-/// stay so for a while.
+/// Returns whether a task started after the last failure has become healthy. In a crash loop, the task must also have
+/// run for `STABLE_RUN`.
 fn has_recovered(census: &Census<'_>, record: &ServiceDeployment, round: &Round<'_, '_>) -> bool {
     let in_loop = round.target.crashes >= 2;
     let is_proof = |task: &crate::ecs::task::Task| {
@@ -344,7 +349,8 @@ fn has_recovered(census: &Census<'_>, record: &ServiceDeployment, round: &Round<
     })
 }
 
-/// How a task that a hook waited for ended: well, or why not.
+/// Returns the result of a lifecycle hook's stopped task: `Ok` if its essential containers exited with 0, and otherwise
+/// the reason for the failure.
 pub(super) fn outcome(task: &crate::ecs::task::Task, facts: &Facts) -> Result<(), String> {
     let essential = |name: &str| facts.containers.iter().any(|known| known.name == name && known.essential);
     let seen = task.observed.containers.iter().filter(|seen| essential(&seen.name));

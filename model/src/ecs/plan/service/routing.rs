@@ -38,10 +38,12 @@ pub(super) fn is_wanted(task: &Task) -> bool {
 // === impl Round ===
 
 impl Round<'_, '_> {
-    /// Moves rules to the tasks, unless a deployment is shifting traffic. True if it planned a change.
+    /// Points listener rules at the target group that has the service's tasks, unless a deployment is shifting traffic.
+    /// Returns whether it planned a change.
     pub(super) fn reroute(&mut self, census: &Census<'_>) -> bool {
         let service = self.service;
-        // A round without records plans one deployment alone, and does not see the tasks of the others.
+        // A pass without service deployment records plans a single deployment or task set, and does not see the tasks
+        // of the others.
         if self.keeps_old() || service.records.deployments.is_empty() {
             return false;
         }
@@ -68,7 +70,7 @@ impl Round<'_, '_> {
         false
     }
 
-    /// Which group should get all traffic now, if either should.
+    /// Returns the index of the target group that should receive all traffic now, or `None` if neither should.
     fn destination(&self, pair: &Pair<'_>, census: &Census<'_>) -> Option<usize> {
         if self.primary.trouble.halted {
             return self.occupied(pair);
@@ -78,11 +80,13 @@ impl Round<'_, '_> {
         let present =
             |at: usize| census.present.iter().filter(move |one| self.is_in(one.task, pair.groups[at]));
         let healthy = |at| present(at).filter(|one| one.fitness == Fitness::Healthy).count();
-        // In a rolling deployment from one group to the other, traffic moves when half of the capacity has.
+        // In a rolling deployment from one target group to the other, traffic moves once the new group has at least
+        // half of the healthy tasks.
         (present(1 - own).next().is_none() || healthy(own) >= healthy(1 - own).max(1)).then_some(own)
     }
 
-    /// The one group of the two that has any targets, if they are all tasks of this service.
+    /// Returns the index of the pair's only target group with targets, provided that all targets are tasks of this
+    /// service.
     pub(super) fn only_occupied(&self, pair: &Pair<'_>) -> Option<usize> {
         self.occupied(pair).filter(|_| !self.is_shared(pair))
     }
@@ -98,7 +102,8 @@ impl Round<'_, '_> {
         self.service.balancers_of(task).any(|(_, own)| own == group)
     }
 
-    /// Sends all traffic of the pair to one of its groups. Returns how many rules that changes.
+    /// Sends all traffic of the target group pair to the group at index `to`. Returns the number of listener rules
+    /// changed.
     pub(super) fn route_all(&self, pair: &Pair<'_>, to: usize, weights: &mut Weights<'_>) -> usize {
         let share = [0, ALL][to];
         let mut rules = weight::rules_to(self.view, pair.groups);
@@ -110,7 +115,8 @@ impl Round<'_, '_> {
         rules.len()
     }
 
-    /// The rules that follow the service, each with the share of the second group.
+    /// Returns the ARNs of the listener rules that move with the service, each with the traffic share of the second
+    /// target group.
     pub(super) fn rules(&self, pair: &Pair<'_>) -> Vec<(String, u32)> {
         self.movable(pair, weight::rules_to(self.view, pair.groups))
     }
@@ -123,7 +129,7 @@ impl Round<'_, '_> {
         rules
     }
 
-    /// Whether either group has targets that were registered by hand, or is used by another service.
+    /// Returns whether either target group has manually registered targets, or is used by another service.
     fn is_shared(&self, pair: &Pair<'_>) -> bool {
         let mut groups = pair.groups.iter().filter_map(|arn| self.view.elb().group(arn, self.view.scope()));
         let shares = |other: &Service| {
@@ -135,7 +141,7 @@ impl Round<'_, '_> {
     }
 }
 
-/// The index of the only one that is true.
+/// Returns the index of the true value if exactly one of the two is true.
 fn only([first, second]: [bool; 2]) -> Option<usize> {
     (first != second).then_some(usize::from(second))
 }

@@ -1,8 +1,9 @@
-//! Deployments that move traffic: blue/green, canary and linear.
+//! Plans deployments that shift traffic: blue/green, canary and linear.
 //!
-//! A revision has one of two target groups to itself. The free one has no tasks, or else no traffic from the production rule. Weights change
-//! in the same entry of the log as the stage. Until its successor has everything, the revision before stays whole, so the way back is one
-//! step that needs no new task.
+//! Each revision has one of two target groups to itself. The new revision takes the group that has no tasks, or failing
+//! that, the one that gets no traffic from the production rule. Rule weights change in the same Raft log entry as the
+//! deployment stage. The previous revision stays at its full task count until the new one has all traffic, so a
+//! rollback is a single step that needs no new tasks.
 
 use std::time::Duration;
 
@@ -25,20 +26,22 @@ use crate::ecs::view::launch;
 use crate::elbv2::view::weight::{self, Weights};
 use crate::state::State;
 
-/// How soon it is looked whether weights are as they were left.
+/// The recheck interval while a traffic shift waits for externally changed rule weights to be restored, or for leftover
+/// tasks to stop.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// For how long tasks of interrupted deployments stay because those of before are not whole.
+/// The maximum time for which tasks of interrupted deployments are kept to make up for healthy tasks that the previous
+/// revision lacks.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Whose requests.
+/// The kind of traffic that a listener rule carries.
 #[derive(Clone, Copy)]
 enum Traffic {
     Production,
     Test,
 }
 
-/// Plans for a deployment that keeps its traffic while another is made ready: it stays at the desired count.
+/// Plans the tasks of the previous deployment, which keeps serving at the desired count while the new one is prepared.
 fn keep(
     (view, service): (&State, &Service),
     deployment: &Deployment,
@@ -54,7 +57,7 @@ fn keep(
         bounds: DeploymentBounds::default(),
         spec: spec.unwrap_or_else(|| service.spec.clone()),
         deployments: vec![primary.clone()],
-        // Its tasks are behind the load balancers of their revision.
+        // Keep the revisions, because they determine which load balancers the tasks are behind.
         records: Records { revisions: service.records.revisions.clone(), ..Records::default() },
         settings: DeploymentSettings::default(),
         ..service.clone()
@@ -68,12 +71,13 @@ fn keep(
 // === impl Round ===
 
 impl Round<'_, '_> {
-    /// How traffic moves to the deployment under way; nothing where its tasks are replaced one by one.
+    /// Returns the traffic shifting strategy of the deployment in progress, or `None` for a rolling deployment or a
+    /// rollback.
     pub(super) fn shifting(&self) -> Option<Shifting> {
         self.record().filter(|record| record.is_forward())?.shift.strategy
     }
 
-    /// Whether what is replaced stays whole for now.
+    /// Returns whether the previous revision is still kept at its full task count for a traffic shift.
     pub(super) fn keeps_old(&self) -> bool {
         self.shifting().is_some() && self.record().is_some_and(|record| record.stage < Stage::CleanUp)
     }
@@ -82,19 +86,20 @@ impl Round<'_, '_> {
         self.service.records.revisions.get(&id).map(AsRef::as_ref)
     }
 
-    /// The revision that had the traffic when the deployment began.
+    /// Returns the revision that served the traffic when the current traffic-shifting deployment began.
     pub(super) fn before(&self) -> Option<&ServiceRevision> {
         self.shifting()?;
         self.revision(self.record()?.shift.before?)
     }
 
-    /// Keeps the revision before at its count.
+    /// Keeps the previous revision at the desired count during a traffic shift.
     pub(super) fn keep_before(&mut self) {
         let before = self.record().and_then(|record| record.shift.before);
         let before = before.and_then(|id| self.service.deployment(id));
         let Some(before) = before.filter(|_| self.keeps_old()) else { return };
         let plan = keep((self.view, self.service), before, self.now, self.policy, self.ids);
-        // What a service is refused is told of the deployment under way: one answer, not two in turn.
+        // The service stores placement failures only for the deployment in progress. Otherwise the two deployments
+        // would keep overwriting each other's record.
         let of_it = |command: &Command| !matches!(command, Command::RecordRefusal(_));
         self.plan.commands.extend(plan.commands.into_iter().filter(of_it));
         self.plan.notes.extend(plan.notes);
@@ -103,7 +108,8 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Gives a revision its target groups, before any of its tasks starts. True when that is all there is to plan.
+    /// Assigns target groups to a new revision before any of its tasks start. Returns true if the planning pass must
+    /// end here.
     pub(super) fn assign_groups(&mut self) -> bool {
         let Some(revision) = self.revision(self.target.id) else { return false };
         let balancers = &revision.spec.load_balancers;
@@ -143,7 +149,7 @@ impl Round<'_, '_> {
         }
         let before = self.busy_deployment(&in_use).filter(|_| is_shifting);
         if before.is_some() {
-            // What is free is the other one of each.
+            // The new revision takes the free target group of each pair: the one that is not in use.
             for (group, balancer) in groups.iter_mut().zip(&balancers) {
                 let free = pair(balancer).and_then(|pair| pair.groups.into_iter().find(|one| one != group));
                 free.into_iter().for_each(|free| free.clone_into(group));
@@ -154,7 +160,8 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Which of two groups had everything before the last deployment, if that was interrupted when it had just this share.
+    /// Returns the index of the target group that had all traffic before the previous deployment, if that deployment
+    /// was interrupted at exactly this `share`.
     fn interrupted(&self, groups: [&str; 2], share: u32) -> Option<usize> {
         let last = self.service.records.deployments.iter().rev().nth(1)?;
         last.shift.before?;
@@ -163,7 +170,8 @@ impl Round<'_, '_> {
         (left == share).then(|| usize::from(own == groups[0]))
     }
 
-    /// The deployment whose tasks are in these target groups, or any other with tasks: the one of which most are healthy.
+    /// Returns the deployment that currently serves traffic. Prefers one with tasks in these target groups, and then
+    /// the one with the most healthy tasks.
     fn busy_deployment(&self, groups: &[&str]) -> Option<DeploymentId> {
         let has_tasks = |deployment: &&Deployment| {
             let mut tasks = self.view.tasks_of(&self.service.key);
@@ -174,13 +182,14 @@ impl Round<'_, '_> {
             let revision = self.revision(deployment.id);
             revision.is_some_and(|one| one.balancers().any(|(_, group)| groups.contains(&group)))
         };
-        // Of those that are alike, the newest, which comes first.
+        // Deployments are stored newest first, and `max_by_key` returns the last maximum, so reversing makes the newest
+        // win a tie.
         let others = self.service.deployments.iter().rev().filter(has_tasks);
         let busiest = others.max_by_key(|other| (is_there(other), self.healthy(other).len()));
         busiest.map(|deployment| deployment.id)
     }
 
-    /// The healthy tasks of another deployment.
+    /// Returns the healthy tasks of `deployment`.
     fn healthy(&self, deployment: &Deployment) -> Vec<TaskId> {
         let only = Some(deployment.id);
         let census = Census::take(self.view, self.service, deployment, self.now, self.policy, only);
@@ -188,7 +197,7 @@ impl Round<'_, '_> {
         healthy.map(|present| present.task.id).collect()
     }
 
-    /// Takes a deployment that moves traffic one step further. True when that is all there is to plan in this round.
+    /// Advances a traffic-shifting deployment by one step. Returns true if the planning pass must end here.
     pub(super) fn plan_shift(
         &mut self,
         record: &ServiceDeployment,
@@ -224,8 +233,9 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Stops the tasks that are neither of the deployment that has the traffic nor of the one to reach, as far as those are not needed until the
-    /// first is whole. Nothing once they are gone.
+    /// Stops the tasks that belong to neither the serving deployment nor the target deployment, except those that make
+    /// up for healthy tasks that the serving deployment lacks. Returns whether it planned any stops, or `None` once no
+    /// such tasks remain.
     fn clear(&mut self, record: &ServiceDeployment) -> Option<bool> {
         let staying = [Some(record.target), record.shift.before];
         let others = self.view.tasks_of(&self.service.key).filter(|task| {
@@ -250,7 +260,7 @@ impl Round<'_, '_> {
         Some(!wanted.is_empty())
     }
 
-    /// Goes from one stage to the next, whose traffic moves with it.
+    /// Advances the deployment to its next stage, together with any traffic change that the stage requires.
     fn leave(&mut self, record: &ServiceDeployment, shifting: Shifting, counts: &Counts) -> bool {
         let since = record.shift.since.unwrap_or(record.created_at);
         let is_all = record.shift.share == ALL;
@@ -271,7 +281,7 @@ impl Round<'_, '_> {
             Stage::ProductionTrafficShift if is_all => (Stage::PostProductionTrafficShift, Duration::ZERO),
             Stage::ProductionTrafficShift => (Stage::PreProductionTrafficShift, shifting.steps.pause()),
             Stage::PostProductionTrafficShift => (Stage::BakeTime, Duration::ZERO),
-            // Who replaces nobody has nothing to go back to.
+            // Without a previous revision there is nothing to roll back to, so skip the bake time.
             Stage::BakeTime if record.shift.before.is_none() => (Stage::CleanUp, Duration::ZERO),
             Stage::BakeTime | Stage::CleanUp => (Stage::CleanUp, shifting.bake),
         };
@@ -282,7 +292,8 @@ impl Round<'_, '_> {
         self.take(vec![RolloutStep::Enter(next)])
     }
 
-    /// Moves production traffic one step, if all is as the last one left it.
+    /// Shifts production traffic by one step, if the rule weights are unchanged since the last step and enough tasks
+    /// are healthy.
     fn shift(&mut self, record: &ServiceDeployment, shifting: Shifting, counts: &Counts) -> bool {
         let found = self.pairs(record.target).into_iter().find_map(|(arn, groups)| {
             let share = weight::share(self.view, &arn, [&groups[0], &groups[1]]);
@@ -310,7 +321,7 @@ impl Round<'_, '_> {
         true
     }
 
-    /// The production rules of a revision, each with the target group that it does not have, and the one that it has.
+    /// Returns the ARNs of a revision's production listener rules, each with its target groups as `[other, own]`.
     fn pairs(&self, id: DeploymentId) -> Vec<(String, [String; 2])> {
         let Some(revision) = self.revision(id) else { return Vec::new() };
         let pairs = revision.balancers().filter_map(|(balancer, own)| {
@@ -321,12 +332,13 @@ impl Round<'_, '_> {
         pairs.collect()
     }
 
-    /// Has rules send this share to the target groups of a revision.
+    /// Sets the production or test listener rules to send `share` of their traffic to the target groups of revision
+    /// `id`.
     fn divide(&self, id: DeploymentId, share: u32, of: Traffic, weights: &mut Weights<'_>) {
         let Some(revision) = self.revision(id) else { return };
         for (balancer, own) in revision.balancers() {
             let Some(pair) = pair(balancer) else { continue };
-            // Groups stay in their order, so that nobody sees a change who looks at that.
+            // Keep the target groups in their original order, so that clients that compare the order see no change.
             let of_second = |share| if pair.groups[1] == own { share } else { ALL - share };
             for (arn, found) in self.rules(&pair) {
                 let is_test = pair.test.is_some_and(|test| weight::is_same_rule(self.view, test, &arn));
@@ -338,7 +350,7 @@ impl Round<'_, '_> {
         }
     }
 
-    /// All traffic back to the revision before, together with whatever else is said of that.
+    /// Returns all traffic to the previous revision `to`, in the same log entry as the `advance` command.
     pub(super) fn give_back(&mut self, to: DeploymentId, advance: AdvanceService) {
         let mut weights = Weights::new(self.view);
         let is_running = self.keeps_old() && self.before().is_some_and(|before| before.id == to);
@@ -351,7 +363,7 @@ impl Round<'_, '_> {
         self.together(weights, advance);
     }
 
-    /// Both in one entry of the log, or neither.
+    /// Adds the weight changes and `advance` to the plan as one atomic log entry.
     pub(super) fn together(&mut self, weights: Weights<'_>, advance: AdvanceService) {
         let mut commands = weights.commands();
         let advance = Command::AdvanceService(advance);

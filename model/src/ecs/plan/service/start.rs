@@ -1,4 +1,4 @@
-//! The tasks to start: placed, and with everything in them that they take from their service.
+//! Builds the tasks that a service starts, with the settings that they inherit from the service.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
 
-/// The tasks that found a place, and why the first that did not found none.
+/// The result of a placement attempt: the placed tasks, and why the first unplaced task did not fit.
 #[derive(Default)]
 pub(super) struct Placed {
     pub(super) tasks: Vec<Task>,
-    /// How many found none.
+    /// The number of tasks that could not be placed.
     pub(super) unplaced: u32,
     pub(super) refusals: Option<Refusals>,
 }
 
-/// What the tasks of a deployment have in common.
+/// The prototype from which the tasks of a deployment are created.
 pub(crate) struct Template {
     task: Task,
     needs: Requirements,
@@ -73,12 +73,12 @@ impl Template {
         Self { task, needs }
     }
 
-    /// What each of them needs.
+    /// Returns the resource requirements of one task.
     pub(super) fn needs(&self) -> &Requirements {
         &self.needs
     }
 
-    /// The task, on no instance yet.
+    /// Returns the prototype task, which has no instance yet.
     pub(super) fn into_task(self) -> Task {
         self.task
     }
@@ -89,7 +89,7 @@ impl Template {
     }
 }
 
-/// The tags that `propagateTags` gives to tasks, and ECS's own with `enableECSManagedTags`.
+/// Returns a new task's tags: those from `propagateTags`, plus the ECS managed tags if `enableECSManagedTags` is set.
 fn tags(service: &Service, definition: &TaskDefinition) -> Vec<Tag> {
     let spec = &service.spec;
     let mut tags = match spec.propagate_tags() {
@@ -114,20 +114,22 @@ fn tag(tag: &pb::Tag) -> Tag {
     Tag { key: tag.key().to_owned(), value: tag.value().to_owned() }
 }
 
-/// The network that the tasks of a deployment are in: that of its revision, where there is one.
+/// Returns the network membership of a deployment's tasks, from its service revision if there is one, and otherwise
+/// from the service.
 fn membership(service: &Service, deployment: &Deployment) -> Option<Membership> {
     let revision = service.records.revisions.get(&deployment.id);
     let spec = revision.map_or(&service.spec, |revision| &revision.spec);
     Membership::of(spec.network_configuration.as_ref())
 }
 
-/// What is only echoed of the service's settings; nothing for most.
+/// Returns the service settings that are copied to a task to be shown in API responses, or `None` if all have their
+/// defaults.
 fn spec(service: &Service, deployment: &Deployment, definition: &TaskDefinition) -> Option<Wire<pb::Task>> {
     let of_service = service.launch_spec(deployment.id);
     let mut spec = if fargate::is_of(of_service) {
         fargate::shown(&definition.definition, of_service.platform_version())
     } else {
-        // Nothing said is EC2.
+        // An unset launch type means EC2, so EC2 need not be stored.
         let launch_type = of_service.launch_type.filter(|kind| *kind != i32::from(pb::LaunchType::Ec2));
         pb::Task { launch_type, ..pb::Task::default() }
     };

@@ -1,4 +1,4 @@
-//! Services that somebody else deploys: each task set is kept at its share of the desired count.
+//! Plans services with an external deployment controller: keeps each task set at its share of the desired count.
 
 use super::census::Census;
 use super::{Plan, Policy, Round, events, push_stops};
@@ -56,7 +56,7 @@ pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Pol
     all
 }
 
-/// A service that has nothing but this task set.
+/// Returns a copy of the service whose only deployment is this task set, so that the regular planner can plan it.
 fn alone(service: &Service, set: &TaskSet) -> Service {
     let mut deployment = set.deployment.clone();
     deployment.status = DeploymentStatus::Primary;
@@ -85,7 +85,7 @@ fn has_tasks(view: &State, service: &Service, id: DeploymentId) -> bool {
     own.any(|task| !task.is_stopped() && view.awaits_stop(task))
 }
 
-/// Tasks of task sets that are gone.
+/// Returns the tasks that still have desired status RUNNING although their task set was deleted.
 fn orphans(view: &State, service: &Service) -> Vec<TaskId> {
     let is_known = |id: DeploymentId| service.task_sets.iter().any(|set| set.id() == id);
     let tasks = view.tasks_of(&service.key).filter(|task| {
@@ -99,7 +99,7 @@ fn orphans(view: &State, service: &Service) -> Vec<TaskId> {
 // === impl Round ===
 
 impl Round<'_, '_> {
-    /// Plans for the only deployment; says whether it is stable.
+    /// Plans a service that has a single deployment or task set, and returns whether it is stable.
     pub(super) fn plan_task_set(&mut self) -> bool {
         let census =
             Census::take(self.view, self.service, self.primary, self.now, self.policy, Some(self.primary.id));

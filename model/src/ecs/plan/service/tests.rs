@@ -1,4 +1,5 @@
-//! The service planner: rule by rule, and as properties over any situation and over whole deployments.
+//! Tests the service planner, with a test for each rule and with property tests over random states and whole
+//! deployments.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ mod routing;
 mod shift;
 mod task_sets;
 
-/// A service `web` in a machine, its planner, and agents that do what they are told when they are told to.
+/// A test state with the service `web`, its planner, and simulated agents that act only when the test calls `obey`.
 struct World {
     machine: Machine,
     ids: Ids,
@@ -41,7 +42,7 @@ struct World {
 }
 
 impl World {
-    /// Six instances in three zones and a service of so many tasks; nothing planned yet.
+    /// Creates six instances in three zones, and a service with `desired` tasks. The planner has not run yet.
     fn new(desired: u32) -> Self {
         Self::with(desired, DeploymentBounds::default())
     }
@@ -63,7 +64,7 @@ impl World {
         plan(&self.machine.state, &service_key("web"), self.machine.now, &self.policy, &mut self.ids)
     }
 
-    /// Plans and carries it out.
+    /// Runs the planner once and applies its commands.
     fn step(&mut self) -> Plan {
         let plan = self.plan();
         for command in &plan.commands {
@@ -72,7 +73,7 @@ impl World {
         plan
     }
 
-    /// Plans until nothing is left to do now.
+    /// Plans and applies commands until the plan is empty, without advancing time.
     fn settle(&mut self) -> Plan {
         for _ in 0..20 {
             let plan = self.step();
@@ -87,7 +88,7 @@ impl World {
         self.machine.now = self.machine.now.plus(duration);
     }
 
-    /// The agents start what is to be started and stop what is to be stopped; says whether there was anything.
+    /// Simulates the agents: brings each reachable task to its desired status. Returns whether anything changed.
     fn obey(&mut self) -> bool {
         let revision = self.machine.revision;
         let tasks: Vec<(TaskId, bool)> = self
@@ -107,7 +108,7 @@ impl World {
         self.machine.revision > revision
     }
 
-    /// Plans, obeys and waits until nothing changes any more.
+    /// Runs the planner and the simulated agents, advancing time, until nothing changes any more.
     fn come_to_rest(&mut self) {
         for _ in 0..200 {
             let plan = self.step();
@@ -127,14 +128,14 @@ impl World {
         self.machine.state.task(id).expect("it is there")
     }
 
-    /// Tasks that are wanted.
+    /// Returns the service's unstopped tasks with desired status RUNNING.
     fn wanted(&self) -> Vec<&Task> {
         let key = service_key("web");
         let tasks = self.machine.state.tasks_of(&key).map(|task| &**task);
         tasks.filter(|task| task.desired == DesiredStatus::Running && !task.is_stopped()).collect()
     }
 
-    /// Tasks that were told to stop and have not.
+    /// Returns the service's tasks with desired status STOPPED that have not stopped yet.
     fn stopping(&self) -> Vec<&Task> {
         let key = service_key("web");
         let tasks = self.machine.state.tasks_of(&key).map(|task| &**task);
@@ -168,7 +169,7 @@ impl World {
         self.update(|update| update.desired_count = Some(desired));
     }
 
-    /// Begins a deployment of a new revision of the definition.
+    /// Starts a deployment of a new task definition revision, modified by `change`.
     fn deploy(&mut self, change: impl FnOnce(&mut TaskDefinition)) -> DeploymentId {
         self.definitions += 1;
         let mut next = definition("web", self.definitions, 100, 100);
@@ -196,7 +197,7 @@ impl World {
     }
 }
 
-/// A service deployment of this number.
+/// Returns a new service deployment record with `number` as its id.
 fn record(number: u64) -> NewRecord {
     NewRecord { id: ServiceDeploymentId::new(u128::from(number)), images: Default::default() }
 }

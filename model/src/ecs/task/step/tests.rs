@@ -1,4 +1,4 @@
-//! The next step of any task leads on, and a task that is to stop comes to an end.
+//! Tests that `next_step` always makes progress, and that a stopping task eventually finishes.
 
 use proptest::prelude::*;
 
@@ -155,7 +155,7 @@ fn cycles_and_dangling_dependencies_cannot_be_ordered() {
     assert!(can_be_ordered(&[container(true, &[(1, Condition::Start)]), container(true, &[])]));
 }
 
-/// What happens to a container while an operation is under way or it runs.
+/// A simulated event for a container that is running or has an operation in progress.
 #[derive(Clone, Debug)]
 enum Fate {
     Succeeds,
@@ -183,7 +183,7 @@ fn tasks() -> impl Strategy<Value = Vec<Container>> {
         Just(Condition::Healthy)
     ];
     let one = (any::<bool>(), proptest::collection::vec((0..5usize, condition), 0..3));
-    // Edges point backwards only, so that there is always an order.
+    // Containers depend only on earlier containers, so the graph has no cycle.
     proptest::collection::vec(one, 1..5).prop_map(|containers| {
         let build = |(at, (essential, edges)): (usize, (bool, Vec<(usize, Condition)>))| {
             let backwards: Vec<_> = edges.into_iter().filter(|(on, _)| *on < at).collect();
@@ -206,7 +206,7 @@ fn undergo(seen: &mut Seen, fate: &Fate) {
     }
 }
 
-/// Carries a step out, and checks what may never be asked for.
+/// Applies a step's actions to `seen`, and asserts that none of them violates an invariant.
 fn carry_out(containers: &[Container], seen: &mut [Seen], stopping: bool, acts: &[(usize, Action)]) {
     let before = seen.to_vec();
     for (at, action) in acts {
@@ -246,7 +246,8 @@ fn at_stopped() -> Seen {
 }
 
 proptest! {
-    /// Whatever happens to the containers, no step breaks the rules, and a task that is told to stop does stop.
+    /// For any sequence of container events, no step violates an invariant, and a task whose desired status is STOPPED
+    /// eventually finishes.
     #[test]
     fn every_task_keeps_the_rules_and_can_be_stopped(containers in tasks(), fates in fates()) {
         let mut seen = vec![Seen::default(); containers.len()];

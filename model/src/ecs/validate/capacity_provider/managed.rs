@@ -1,5 +1,5 @@
-//! Providers of managed instances. Each owns a group without a launch template, whose instance types follow from its
-//! requirements.
+//! Capacity providers for managed instances. Each provider owns an Auto Scaling group without a launch template, whose
+//! instance types are derived from the provider's instance requirements.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,12 @@ use crate::ecs::view::capacity_provider::{group_name, group_of};
 use crate::state::State;
 use crate::validate::{Admission, given, unsupported};
 
-/// Source: ECS API, `InfrastructureOptimization`.
+/// The allowed range of `scaleInAfter`, in seconds. Source: ECS API, `InfrastructureOptimization`.
 const SCALE_IN_AFTER_S: std::ops::RangeInclusive<i32> = -1..=3600;
-/// Source: ECS API, `ManagedInstancesNetworkConfiguration`.
+/// The maximum number of subnets. Source: ECS API, `ManagedInstancesNetworkConfiguration`.
 const SUBNETS: usize = 16;
 
-/// The settings of a new provider.
+/// Validates and returns the settings of a new managed instances provider.
 pub(super) fn created(
     request: &pb::CreateManagedInstancesProviderConfiguration,
 ) -> Result<pb::ManagedInstancesProvider, ApiError> {
@@ -40,7 +40,7 @@ pub(super) fn created(
     })
 }
 
-/// The settings after an update. What is not given stays.
+/// Validates and returns a managed instances provider's settings after an update. Omitted fields keep their values.
 pub(super) fn updated(
     old: pb::ManagedInstancesProvider,
     request: &pb::UpdateManagedInstancesProviderConfiguration,
@@ -70,7 +70,7 @@ pub(super) fn updated(
     })
 }
 
-/// The command that creates or updates the group of a provider.
+/// Returns the command that creates or updates a capacity provider's Auto Scaling group.
 pub(super) fn put_group(
     provider: &CapacityProvider,
     view: &State,
@@ -97,7 +97,7 @@ pub(super) fn put_group(
         .extend((repair == pb::AutoRepairActionsStatus::Disabled).then(|| "ReplaceUnhealthy".to_owned()));
     let template = settings.instance_launch_template.unwrap_or_default();
     let subnets = template.network_configuration.unwrap_or_default().subnets;
-    // As for tasks, a subnet that Berth did not create says nothing about zones.
+    // As with tasks, a subnet that Berth did not create has no known availability zone, so the default zones apply.
     match usage::zones(&Vec::from_iter(subnets.iter().map(String::as_str)), view)? {
         Some(zones) => group.zones = zones.into_iter().collect(),
         None => group.zones = view::zone::defaults(&group, view, drivers),
@@ -107,7 +107,8 @@ pub(super) fn put_group(
     Ok(autoscaling::Command::PutGroup(Box::new(group)).into())
 }
 
-/// The command that deletes the group of a provider, with its machines.
+/// Returns the command that deletes a managed instances provider's Auto Scaling group and its machines, or `None` if
+/// there is no such group.
 pub(super) fn delete_group(
     provider: &CapacityProvider,
     view: &State,

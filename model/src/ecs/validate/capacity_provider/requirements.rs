@@ -1,4 +1,4 @@
-//! Selects the shapes of a driver that meet the `instanceRequirements` of managed instances.
+//! Selects the machine shapes (instance types) of a driver that meet the `instanceRequirements` of managed instances.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,11 @@ use crate::core::error::ApiError;
 use crate::core::pattern::is_like;
 use crate::state::State;
 
-/// Source: ECS API, `InstanceRequirementsRequest.allowedInstanceTypes`.
+/// The maximum length of a list of instance types. Source: ECS API, `InstanceRequirementsRequest.allowedInstanceTypes`.
 const TYPES: usize = 400;
 
-/// The group's instance types. Without requirements there are none, which means every shape, including future ones.
+/// Returns the instance types for the group. Without requirements the list is empty, which allows every machine shape,
+/// including those added later.
 pub(super) fn shapes(
     requirements: Option<&pb::InstanceRequirementsRequest>,
     group: &Group,
@@ -31,7 +32,7 @@ pub(super) fn shapes(
                 "A list of instance types can have at most {TYPES} entries."
             )));
         }
-        // An allowed EC2 type means the shape that a launch template would get for it.
+        // Resolve each allowed EC2 instance type to the machine shape that a launch template with that type would get.
         let resolve = |name: &String| {
             let group = Group { instance_types: vec![name.clone()], ..group.clone() };
             let resolved = view::launch::resolve(&group, view, drivers).ok()?;
@@ -64,7 +65,7 @@ pub(super) fn shapes(
     Ok(shapes.into_iter().filter(|_| requirements.is_some()).map(|shape| shape.name.clone()).collect())
 }
 
-/// Whether a pattern matches the shape's name, or an instance type that the operator has mapped to it.
+/// Returns whether a pattern matches the shape's name, or an instance type that the operator has mapped to the shape.
 fn is_named(shape: &Shape, patterns: &[String], driver: &Driver) -> bool {
     let mapped = driver.instance_types.iter().filter(|(_, to)| **to == shape.name).map(|(name, _)| name);
     let mut names = mapped.chain([&shape.name]);

@@ -1,4 +1,4 @@
-//! Capacity provider strategies: how tasks are divided between providers.
+//! Validates capacity provider strategies, which divide tasks between providers.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -6,12 +6,12 @@ use crate::core::error::ApiError;
 use crate::ecs::capacity_provider::{CapacityProvider, is_custom};
 use crate::state::State;
 
-/// Source: ECS API, `CapacityProviderStrategyItem`.
+/// The maximum number of providers in a strategy. Source: ECS API, `CapacityProviderStrategyItem`.
 const ITEMS: usize = 20;
 const WEIGHTS: std::ops::RangeInclusive<i32> = 0..=1_000;
 const BASES: std::ops::RangeInclusive<i32> = 0..=100_000;
 
-/// Refuses a strategy that no cluster could follow.
+/// Rejects a capacity provider strategy that is invalid regardless of the cluster.
 fn check(items: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
     if items.len() > ITEMS {
         return Err(ApiError::invalid(format!("A strategy can have at most {ITEMS} capacity providers.")));
@@ -42,7 +42,8 @@ fn check(items: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A strategy of a cluster that has these providers, as ECS shows it: weights and bases filled in.
+/// Validates a strategy for a cluster with the given `providers`, and returns it with default weights and bases filled
+/// in, as ECS shows it.
 pub(crate) fn of_cluster(
     items: &[pb::CapacityProviderStrategyItem],
     providers: &[String],
@@ -70,12 +71,12 @@ pub(crate) fn of_cluster(
     Ok(filled(items))
 }
 
-/// Whether an item names a provider of managed instances.
+/// Returns whether a strategy item names a managed instances provider.
 pub(crate) fn is_managed(item: &pb::CapacityProviderStrategyItem, view: &State) -> bool {
     view.capacity_provider(item.capacity_provider()).is_some_and(CapacityProvider::is_managed_instances)
 }
 
-/// The same with the weights and bases that ECS fills in.
+/// Returns a copy of the strategy in which omitted weights and bases are 0, as ECS fills them in.
 pub(crate) fn filled(items: &[pb::CapacityProviderStrategyItem]) -> Vec<pb::CapacityProviderStrategyItem> {
     let filled = |item: &pb::CapacityProviderStrategyItem| pb::CapacityProviderStrategyItem {
         weight: Some(item.weight()),

@@ -1,4 +1,4 @@
-//! Attributes of container instances: an agent's, and an operator's own.
+//! Validates the attributes of container instances, both those that agents report and custom ones that operators set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,14 @@ use crate::validate::{Accepted, Listed};
 
 const NAME_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 128;
-/// Attributes of one agent; a hello with more is refused.
+/// The maximum number of attributes that an agent may register. A `Hello` with more is rejected.
 const AGENT_ATTRIBUTES: usize = 256;
-/// What only an agent can say of itself: a task must not be placed where somebody merely claims that it could run.
+/// Attribute name prefixes that only an agent may set, so that a user cannot claim a capability that the host lacks and
+/// get tasks placed there.
 const RESERVED: [&str; 4] =
     ["ecs.capability.", "com.amazonaws.ecs.capability.", "berth.isolation.", INTERRUPTED];
 
-/// PutAttributes; answers with the attributes as they were put.
+/// Validates PutAttributes. The response echoes the attributes that are set.
 pub fn put_attributes(request: &pb::PutAttributesRequest, view: &State) -> Accepted<Vec<pb::Attribute>> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     check_count(&request.attributes)?;
@@ -48,7 +49,7 @@ pub fn put_attributes(request: &pb::PutAttributesRequest, view: &State) -> Accep
     Ok((answer, Command::PutAttributes(puts.into_iter().collect())))
 }
 
-/// DeleteAttributes; answers with the attributes that were asked to go, as they were.
+/// Validates DeleteAttributes. The response lists the requested attributes with their values before the deletion.
 pub fn delete_attributes(
     request: &pb::DeleteAttributesRequest,
     view: &State,
@@ -68,7 +69,7 @@ pub fn delete_attributes(
     Ok((answer, Command::DeleteAttributes(deletes.into_iter().collect())))
 }
 
-/// ListAttributes.
+/// Serves ListAttributes.
 pub fn list_attributes(request: &pb::ListAttributesRequest, view: &State) -> Listed<pb::Attribute> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     if enums::member::<pb::TargetType>("targetType", request.target_type)?.is_none() {
@@ -91,7 +92,7 @@ pub fn list_attributes(request: &pb::ListAttributesRequest, view: &State) -> Lis
     Ok(page::Page { items, next_token: page.next_token })
 }
 
-/// The attributes that an agent says its host has.
+/// Validates and parses the attributes that an agent reports for its host.
 pub(super) fn of_agent(attributes: &[pb::Attribute]) -> Result<Attributes, ApiError> {
     if attributes.len() > AGENT_ATTRIBUTES {
         return Err(ApiError::invalid(format!("At most {AGENT_ATTRIBUTES} attributes can be registered.")));
@@ -105,7 +106,7 @@ pub(super) fn of_agent(attributes: &[pb::Attribute]) -> Result<Attributes, ApiEr
     Ok(parsed)
 }
 
-/// An operator's attributes win over the agent's.
+/// Returns all attributes of an instance. An operator's custom attributes override those that the agent reported.
 fn all_of(instance: &ContainerInstance) -> BTreeMap<&str, Option<&str>> {
     instance.attributes.iter().chain(instance.custom_attributes.iter()).collect()
 }
@@ -153,7 +154,8 @@ fn check_value(name: &str, value: Option<&str>) -> Result<(), ApiError> {
     Err(ApiError::invalid(format!("The value of attribute {name} must have at most {VALUE_LENGTH} {rule}.")))
 }
 
-/// An agent says of its host what the host says of itself, such as `Debian GNU/Linux 12 (bookworm)`.
+/// Checks an attribute value that an agent reported. The rules are looser than for custom values, because agents pass
+/// on strings from the host, such as `Debian GNU/Linux 12 (bookworm)`.
 fn check_agent_value(name: &str, value: &str) -> Result<(), ApiError> {
     if value.chars().count() <= VALUE_LENGTH && !value.chars().any(char::is_control) {
         return Ok(());
@@ -174,7 +176,7 @@ fn render(
     pb::Attribute {
         name: Some(name.to_owned()),
         value: value.map(str::to_owned),
-        // There is one type of target only, and ECS does not show it.
+        // There is only one target type, and ECS omits it from responses.
         target_type: None,
         target_id: Some(view.scope().container_instance(cluster, target)),
     }

@@ -1,4 +1,4 @@
-//! Registration of an instance: by its agent's hello, or by RegisterContainerInstance.
+//! Validates the registration of a container instance, by an agent's `Hello` message or by RegisterContainerInstance.
 
 use berth_proto::{agent::v1 as agent, ecs::v1 as pb};
 
@@ -17,7 +17,7 @@ use crate::ecs::view::name;
 use crate::state::{Installation, State};
 use crate::validate::{Accepted, Admission, unsupported};
 
-/// RegisterContainerInstance.
+/// Validates RegisterContainerInstance.
 pub fn register(
     request: &pb::RegisterContainerInstanceRequest,
     view: &State,
@@ -38,13 +38,13 @@ pub fn register(
         ..pb::ContainerInstance::default()
     };
     let mut attributes = attributes::of_agent(&request.attributes)?;
-    // Nobody gave it addresses.
+    // An instance registered through the API has no block of task IP addresses, so it cannot run `awsvpc` tasks.
     attributes.remove(TASK_ENI);
     offer(id, cluster, spec, (attributes, None), admission.now)
 }
 
-/// The first message of an agent's session: registers its instance, or says that it is back. `place` is what
-/// [`place`] says.
+/// Validates `Hello`, the first message of an agent session, which registers the instance or reconnects it. `place` is
+/// the result of [`place`].
 pub fn from_hello(
     hello: &agent::Hello,
     place: Option<Place>,
@@ -62,11 +62,12 @@ pub fn from_hello(
     };
     let mut attributes = attributes::of_agent(&hello.attributes)?;
     if !place.is_some_and(|place| addressing.connects(&place)) {
-        // It is no place for tasks that need an address at which others reach them.
+        // The host is not connected to the task network, so it cannot run tasks that need their own reachable IP
+        // address.
         attributes.remove(TASK_ENI);
     }
     if let Some(listed) = attributes.value(HOST_NETWORKS) {
-        // The agent does not know the task network before its first session.
+        // Add the task network's address range, which the agent does not know before its first session.
         let all = format!("{listed} {}", addressing.range);
         attributes.put(HOST_NETWORKS, Some(all.trim()));
     }
@@ -77,8 +78,8 @@ pub fn from_hello(
     Ok((id, command))
 }
 
-/// Where the instance is in the network of tasks: none when its agent cannot give tasks addresses, or none are left.
-/// `whole` is the state of all regions.
+/// Returns the instance's address and address block in the task network. Returns `None` if its agent cannot assign IP
+/// addresses to tasks, or if no block is free. `whole` is the state of all regions.
 pub fn place(
     hello: &agent::Hello,
     whole: &Installation,
@@ -129,7 +130,7 @@ fn offer(
     Ok((id, Command::RegisterInstance(Box::new(instance))))
 }
 
-/// What the resources come to. CPU and MEMORY must be there.
+/// Converts an instance's registered resources to its capacity. CPU and MEMORY are required.
 fn capacity(resources: &[pb::Resource]) -> Result<Capacity, ApiError> {
     let mut capacity = Capacity::default();
     for resource in resources {
@@ -152,7 +153,8 @@ fn capacity(resources: &[pb::Resource]) -> Result<Capacity, ApiError> {
     Ok(capacity)
 }
 
-/// The number of a resource. The value that its type does not use is 0.
+/// Returns a resource's amount from `integerValue` or `longValue`. The field that the resource's type does not use
+/// is 0.
 fn amount(resource: &pb::Resource) -> Result<u32, ApiError> {
     let integer = i64::from(resource.integer_value());
     let value = if integer == 0 { resource.long_value() } else { integer };

@@ -1,4 +1,4 @@
-//! Daemon task definitions. They are converted to task definitions, and validated and stored as those are.
+//! Daemon task definitions. They are converted to ordinary task definitions for validation and storage.
 
 use std::sync::Arc;
 
@@ -19,13 +19,14 @@ use crate::validate::{Accepted, Admission, Listed, given, unsupported};
 
 /// The result of DescribeDaemonTaskDefinition.
 pub enum Described<'a> {
-    /// It is ACTIVE, or deleted and possibly still in use.
+    /// A definition that is ACTIVE, or is deleted but possibly still in use.
     Stored(&'a TaskDefinition),
-    /// Only its family and revision are left.
+    /// A deleted definition, of which only the family and revision remain.
     Deleted(TaskDefinitionKey),
 }
 
-/// Copies the fields that daemon containers and other containers share. `$rest` supplies the others.
+/// Converts between daemon and ordinary container definitions by copying their common fields. `$rest` supplies the
+/// remaining fields.
 macro_rules! convert {
     ($from:expr => $container:ident, $linux:ident $(, ..$rest:expr)?) => {{
         let from = $from;
@@ -70,7 +71,7 @@ macro_rules! convert {
     }};
 }
 
-/// The equivalent RegisterTaskDefinition request. Validation and authorisation both work on it.
+/// Converts the request to the equivalent RegisterTaskDefinition request, which validation and authorisation both use.
 pub fn as_task_definition(
     request: &pb::RegisterDaemonTaskDefinitionRequest,
 ) -> pb::RegisterTaskDefinitionRequest {
@@ -99,12 +100,12 @@ pub fn as_task_definition(
     }
 }
 
-/// A stored container as the daemon operations return it.
+/// Converts a stored container definition to the form that daemon operations return.
 pub fn as_daemon_container(container: pb::ContainerDefinition) -> pb::DaemonContainerDefinition {
     convert!(container => DaemonContainerDefinition, DaemonLinuxParameters)
 }
 
-/// RegisterDaemonTaskDefinition.
+/// Validates RegisterDaemonTaskDefinition.
 pub fn register(
     request: &pb::RegisterDaemonTaskDefinitionRequest,
     view: &State,
@@ -120,7 +121,7 @@ pub fn register(
     Ok((definition.key.clone(), super::command(daemon::Command::Register(Box::new(definition)))))
 }
 
-/// DescribeDaemonTaskDefinition.
+/// Serves DescribeDaemonTaskDefinition.
 pub fn describe<'a>(
     request: &pb::DescribeDaemonTaskDefinitionRequest,
     view: &'a State,
@@ -129,7 +130,7 @@ pub fn describe<'a>(
     let reference = definition_reference(reference, view)?;
     match (definition(&reference, view), reference) {
         (Some(found), _) => Ok(Described::Stored(found)),
-        // Revision numbers are never reused.
+        // Revision numbers are never reused, so a missing revision at or below the family's counter was deleted.
         (None, DefinitionReference::Exactly(key)) if key.revision <= view.last_revision(&key.family) => {
             Ok(Described::Deleted(key))
         }
@@ -137,7 +138,7 @@ pub fn describe<'a>(
     }
 }
 
-/// DeleteDaemonTaskDefinition. The reaper removes it once no daemon uses it.
+/// Validates DeleteDaemonTaskDefinition. The reaper removes the definition once no daemon uses it.
 pub fn delete(request: &pb::DeleteDaemonTaskDefinitionRequest, view: &State) -> Accepted<TaskDefinitionKey> {
     let reference = given("Daemon task definition", request.daemon_task_definition.as_deref())?;
     let DefinitionReference::Exactly(key) = definition_reference(reference, view)? else {
@@ -155,7 +156,7 @@ pub fn delete(request: &pb::DeleteDaemonTaskDefinitionRequest, view: &State) -> 
     }
 }
 
-/// ListDaemonTaskDefinitions.
+/// Serves ListDaemonTaskDefinitions.
 pub fn list<'a>(
     request: &pb::ListDaemonTaskDefinitionsRequest,
     view: &'a State,
@@ -186,6 +187,6 @@ pub fn list<'a>(
         found.reverse();
         found.dedup_by(|older, newer| older.key.family == newer.key.family);
     }
-    // A space sorts before every character of a name.
+    // The separator is a space, because a space sorts before every character that a family name can contain.
     Ok(bounds.cut(found, order, |it| format!("{} {:010}", it.key.family, it.key.revision)))
 }

@@ -1,4 +1,4 @@
-//! Finds daemon deployments and revisions, which are those of the daemon's service.
+//! Finds a daemon's deployments and revisions, which are stored in the service that backs the daemon.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -14,15 +14,16 @@ use crate::ecs::view::{daemon, name};
 use crate::state::State;
 use crate::validate::{Listed, check_names, failure, given};
 
-/// Source: ECS API, `DescribeDaemonDeployments` and `DescribeDaemonRevisions`.
+/// The maximum number of ARNs in one request. Source: ECS API, `DescribeDaemonDeployments` and
+/// `DescribeDaemonRevisions`.
 const ARNS_PER_DESCRIBE: usize = 20;
-/// Source: ECS API, `ListDaemonDeployments.maxResults`.
+/// The default page size. Source: ECS API, `ListDaemonDeployments.maxResults`.
 const LIST_RESULTS: usize = 20;
 
-/// What was found, and a `MISSING` failure for each other ARN.
+/// The deployments or revisions that were found, and a `MISSING` failure for each other ARN.
 pub type Described<'a, T> = Result<(Vec<Part<'a, T>>, Vec<pb::Failure>), ApiError>;
 
-/// ListDaemonDeployments, newest first.
+/// Serves ListDaemonDeployments, newest first.
 pub fn list<'a>(
     request: &pb::ListDaemonDeploymentsRequest,
     view: &'a State,
@@ -49,7 +50,7 @@ pub fn list<'a>(
     Ok(Page { items, next_token })
 }
 
-/// DescribeDaemonDeployments.
+/// Serves DescribeDaemonDeployments.
 pub fn describe<'a>(
     request: &pb::DescribeDaemonDeploymentsRequest,
     view: &'a State,
@@ -59,7 +60,7 @@ pub fn describe<'a>(
     Ok(parts("daemon-deployment", arns, view, |service, id| service.records.get(id.parse().ok()?)))
 }
 
-/// DescribeDaemonRevisions.
+/// Serves DescribeDaemonRevisions.
 pub fn describe_revisions<'a>(
     request: &pb::DescribeDaemonRevisionsRequest,
     view: &'a State,
@@ -72,7 +73,7 @@ pub fn describe_revisions<'a>(
     }))
 }
 
-/// A status as the API spells it.
+/// Converts a service deployment status to the API's daemon deployment status.
 pub fn status(status: ServiceDeploymentStatus) -> pb::DaemonDeploymentStatus {
     match status {
         ServiceDeploymentStatus::Pending => pb::DaemonDeploymentStatus::Pending,
@@ -88,7 +89,8 @@ pub fn status(status: ServiceDeploymentStatus) -> pb::DaemonDeploymentStatus {
     }
 }
 
-/// A deleted daemon's parts are found for as long as its service is retained, so that a waiter sees how a deployment ended.
+/// Looks up daemon deployments or revisions by ARN. They remain visible after the daemon is deleted, for as long as its
+/// service is retained, so that a polling client sees how a deployment ended.
 fn parts<'a, T>(
     kind: &str,
     arns: &[String],

@@ -1,4 +1,5 @@
-//! The fields that CreateDaemon and UpdateDaemon share, and the settings of a DAEMON service that they amount to.
+//! Validates the fields that CreateDaemon and UpdateDaemon share, and converts them to the settings of a DAEMON
+//! service.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -18,12 +19,12 @@ use crate::ecs::view::{capacity_provider, daemon, name};
 use crate::state::State;
 use crate::validate::{check_names, given};
 
-/// Without `drainPercent`, a deployment has four batches.
+/// The default `drainPercent`, with which a deployment has four batches.
 const DRAIN_PERCENT: f64 = 25.0;
-/// Source: CloudFormation, `AWS::ECS::Daemon` `BakeTimeInMinutes`.
+/// The maximum bake time. Source: CloudFormation, `AWS::ECS::Daemon` `BakeTimeInMinutes`.
 const BAKE_MINUTES: i32 = 1440;
 
-/// The fields as they were sent.
+/// The unvalidated fields that CreateDaemon and UpdateDaemon requests share.
 pub(super) struct Wanted<'a> {
     definition: Option<&'a str>,
     providers: &'a [String],
@@ -34,7 +35,7 @@ pub(super) struct Wanted<'a> {
     is_critical: bool,
 }
 
-/// A valid revision.
+/// The validated settings of a daemon revision.
 pub(super) struct Revision {
     pub(super) definition: TaskDefinitionKey,
     pub(super) bounds: DeploymentBounds,
@@ -43,7 +44,7 @@ pub(super) struct Revision {
     pub(super) settings: Settings,
 }
 
-/// The names in a list of capacity providers' names or ARNs.
+/// Validates a list of capacity provider names or ARNs, and returns the plain names.
 pub(super) fn provider_names(references: &[String], view: &State) -> Result<Vec<String>, ApiError> {
     if references.is_empty() {
         return Ok(Vec::new());
@@ -115,7 +116,7 @@ impl Wanted<'_> {
             alarms: alarms(configuration.alarms.as_ref(), view)?,
             ..DeploymentSettings::default()
         };
-        // The range was checked, and the cast rounds down.
+        // `drain_percent` has already been range-checked, and the cast rounds down.
         let minimum_healthy_percent = 100 - configuration.drain_percent() as u32;
         let bounds = DeploymentBounds { minimum_healthy_percent, maximum_percent: 100 };
         let configuration = Wire::new(configuration);
@@ -151,7 +152,7 @@ fn providers(references: &[String], cluster: &Cluster, view: &State) -> Result<V
     Ok(names)
 }
 
-/// The configuration with its defaults.
+/// Validates a daemon's deployment configuration and fills in its defaults.
 fn configuration(
     given: Option<&pb::DaemonDeploymentConfiguration>,
 ) -> Result<pb::DaemonDeploymentConfiguration, ApiError> {

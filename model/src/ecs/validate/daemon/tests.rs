@@ -1,4 +1,4 @@
-//! Managed daemons from request to tasks, with the real service planner and agents that do as they are told.
+//! Tests managed daemons from the request to running tasks, with the real service planner and simulated agents.
 
 use std::time::Duration;
 
@@ -31,16 +31,17 @@ mod scheduling;
 
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000:daemon/default/logs";
 
-/// A cluster with the providers `a` and `b`, and the daemon task definition `logs:1`.
+/// A test cluster with the capacity providers `a` and `b`, and the daemon task definition `logs:1`.
 struct World {
     machine: Machine,
     ids: Ids,
-    /// Tasks of this revision fail to start.
+    /// The task definition revision whose tasks fail to start, if any.
     broken: Option<u32>,
 }
 
 impl World {
-    /// Hosts are numbered from 1, and each is in the provider at its position.
+    /// Creates a cluster with one host for each entry of `providers`, in that capacity provider. Hosts are numbered
+    /// from 1.
     fn new(providers: &[&str]) -> Self {
         let mut world = Self { machine: Machine::new(), ids: Ids::from_seed(1), broken: None };
         let capacity_providers = ["a", "b", "FARGATE"].map(str::to_owned).to_vec();
@@ -93,7 +94,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a daemon was created.
+    /// Calls CreateDaemon and returns whether a new daemon was created.
     fn create(&mut self, changes: Json) -> Result<bool, ApiError> {
         let base =
             json!({"daemonName": "logs", "daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["a"]});
@@ -117,7 +118,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs the planners until they have nothing more to do at this time.
+    /// Runs the planners until they produce no more commands, without advancing the clock.
     fn plan(&mut self) {
         let (now, policy) = (self.machine.now, Policy::default());
         let keys: Vec<ServiceKey> = self.view().services().map(|service| service.key.clone()).collect();
@@ -138,7 +139,7 @@ impl World {
         panic!("the planners never come to rest");
     }
 
-    /// Each second, the planners run and the agents obey.
+    /// Simulates `seconds` seconds. In each second, the planners run and the agents start and stop their tasks.
     fn run(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.plan();
@@ -169,7 +170,7 @@ impl World {
         self.view().tasks_of(&self.daemon().key).map(AsRef::as_ref).filter(|task| task.is_running()).collect()
     }
 
-    /// The host and revision of each running task, by host.
+    /// Returns the host number and revision of each running task, sorted by host.
     fn running(&self) -> Vec<(u128, u32)> {
         let mut running: Vec<_> =
             self.tasks().iter().map(|task| (task.instance.number(), task.definition.revision)).collect();

@@ -1,4 +1,4 @@
-//! What an Express service says of its tasks, as a task definition, and back.
+//! Converts between the task settings of an Express service and a task definition.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
@@ -14,14 +14,15 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// The container that gets the requests, and how its port is called. Source: ECS API, `CreateExpressGatewayService.taskDefinitionArn`.
+/// The name of the container that receives requests. `PORT_NAME` names its port. Source: ECS API,
+/// `CreateExpressGatewayService.taskDefinitionArn`.
 const CONTAINER: &str = "Main";
 const PORT_NAME: &str = "main";
 const PORT: i32 = 80;
 const CPU: &str = "256";
 const MEMORY_MIB: &str = "512";
 
-/// What can be said of tasks, by those who create a service and those who update it.
+/// The task settings in a request that creates or updates an Express service.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tasks {
     pub(super) container: Option<pb::ExpressGatewayContainer>,
@@ -30,14 +31,14 @@ pub(super) struct Tasks {
     pub(super) cpu: Option<String>,
     pub(super) memory: Option<String>,
     pub(super) architecture: Option<i32>,
-    /// Instead of all others.
+    /// An existing task definition to use. It cannot be combined with the other fields.
     pub(super) definition: Option<String>,
 }
 
 // === impl Tasks ===
 
 impl Tasks {
-    /// What a definition says, whoever made it.
+    /// Extracts the task settings from a task definition, whether generated or supplied by the user.
     pub(super) fn of(definition: &TaskDefinition) -> Self {
         let own = &definition.definition;
         let main = own.container_definitions.iter().find(|container| container.name() == CONTAINER);
@@ -57,12 +58,12 @@ impl Tasks {
         }
     }
 
-    /// Whether nothing is said.
+    /// Returns whether no field is set.
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What is not said is as it was.
+    /// Fills in the unset fields from `before`.
     pub(super) fn over(self, before: Self) -> Self {
         Self {
             container: self.container.or(before.container),
@@ -75,7 +76,8 @@ impl Tasks {
         }
     }
 
-    /// The definition that a service has by this: one that is there, or the next revision of its own.
+    /// Returns the task definition for these settings: the one that `definition` names, the service's current one if
+    /// nothing changed, or a new revision that is added to `draft`.
     pub(super) fn register(
         self,
         service: &ServiceKey,
@@ -143,7 +145,8 @@ impl Tasks {
     }
 }
 
-/// Logs are kept wherever a role allows it, which AWS asks for.
+/// Builds the definition of the main container. Logging to `awslogs` is enabled if the request configures it or
+/// supplies an execution role, which AWS requires for logging.
 fn main(
     container: pb::ExpressGatewayContainer,
     has_role: bool,
@@ -185,7 +188,7 @@ fn main(
     }
 }
 
-/// A container as it was asked for.
+/// Converts a container definition back to the Express API's form.
 fn described(main: &pb::ContainerDefinition) -> pb::ExpressGatewayContainer {
     let logs = main.log_configuration.as_ref().filter(|logs| logs.log_driver() == pb::LogDriver::Awslogs);
     let option = |logs: &pb::LogConfiguration, name: &str| logs.options.get(name).cloned();
@@ -205,7 +208,8 @@ fn described(main: &pb::ContainerDefinition) -> pb::ExpressGatewayContainer {
     }
 }
 
-/// The name of the port that gets the requests.
+/// Returns the name of the port that receives requests, or an error if the definition is unsuitable for an Express
+/// service.
 pub(super) fn port_name(definition: &TaskDefinition) -> Result<&str, ApiError> {
     let own = &definition.definition;
     let is_main = |container: &&pb::ContainerDefinition| container.name() == CONTAINER;
@@ -224,7 +228,7 @@ pub(super) fn port_name(definition: &TaskDefinition) -> Result<&str, ApiError> {
     })
 }
 
-/// The definition that a service has now.
+/// Returns the service's current task definition.
 pub(super) fn current<'a>(service: &ServiceKey, view: &'a State) -> Option<&'a TaskDefinition> {
     let key = &view.service(service)?.task_definition;
     view.task_definition(key).map(AsRef::as_ref)

@@ -1,4 +1,4 @@
-//! How an Express service scales: an ordinary scalable target with one policy.
+//! Auto scaling of Express services, which uses an ordinary scalable target with one target tracking policy.
 
 use berth_proto::autoscaling::v1 as scaling;
 use berth_proto::ecs::v1 as pb;
@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// How many tasks there are at least and at most, and for which load, where nothing is said.
+/// The default minimum and maximum task count. `TARGET` is the default target value of the scaling metric.
 const TASKS: (i32, i32) = (1, 20);
 const TARGET: i32 = 60;
 const POLICY: &str = "express";
@@ -21,12 +21,13 @@ const CPU: &str = "ECSServiceAverageCPUUtilization";
 const MEMORY: &str = "ECSServiceAverageMemoryUtilization";
 const REQUESTS: &str = "ALBRequestCountPerTarget";
 
-/// Fewest tasks of a service that is described so.
+/// Returns the requested minimum task count, or the default.
 pub(super) fn fewest(given: Option<&pb::ExpressGatewayScalingTarget>) -> i32 {
     given.and_then(|given| given.min_task_count).unwrap_or(TASKS.0)
 }
 
-/// Has a service scale so. What is not said is as it is, or as it is by itself.
+/// Adds the service's scalable target and scaling policy to `draft`. Omitted fields keep their current values, or take
+/// their defaults.
 pub(super) fn scale(
     given: &pb::ExpressGatewayScalingTarget,
     key: &ServiceKey,
@@ -75,7 +76,8 @@ pub(super) fn scale(
     draft.accept(&request, admission, validate::policy::put_policy).map(drop)
 }
 
-/// The first of its load balancers, and its target group there, as policies name them.
+/// Returns the resource label by which a scaling policy identifies the service's first load balancer and its target
+/// group.
 fn label(key: &ServiceKey, view: &State) -> Option<String> {
     let route: &Route = view.gateways().routes_of(key).next()?;
     let balancer = view.gateways().gateway(&route.gateway)?.balancer.as_ref()?;
@@ -84,7 +86,7 @@ fn label(key: &ServiceKey, view: &State) -> Option<String> {
     Some(format!("{balancer}/targetgroup/{group}"))
 }
 
-/// How a service scales, if it does.
+/// Returns the service's scaling settings, or `None` if it has no scalable target.
 pub(super) fn described(key: &ServiceKey, view: &State) -> Option<pb::ExpressGatewayScalingTarget> {
     let target = view.autoscaling().target(key)?;
     let count = |count: u32| i32::try_from(count).ok();

@@ -1,4 +1,4 @@
-//! The load balancer of a gateway: made with its first service, and configured as the gateway is.
+//! A gateway's load balancer. It is created with the gateway's first service, and follows the gateway's configuration.
 
 use berth_proto::acm::v1 as acm;
 use berth_proto::ecs::v1 as pb;
@@ -20,25 +20,25 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// Letters of a gateway's name that are in that of its load balancer.
+/// The maximum number of characters of a gateway's name that appear in its load balancer's name.
 const LABEL: usize = 14;
-/// Where clients come that do not speak TLS yet.
+/// The plain HTTP port, on which an HTTPS gateway redirects clients to HTTPS.
 const PLAIN_PORT: i32 = 80;
 
 /// The listener of a gateway.
 pub(super) struct Front {
-    /// Its ARN.
+    /// The listener's ARN.
     pub(super) listener: String,
     port: u16,
     is_secure: bool,
 }
 
-/// Whose part of the domain names of services are in.
+/// Returns the regional subdomain of `domain` that contains the host names of gateway services.
 pub(super) fn domain(view: &State, domain: &str) -> String {
     format!("ecs.{}.{domain}", view.scope().region)
 }
 
-/// How a request says that it is a test.
+/// Returns the HTTP header that marks a request as test traffic.
 pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::GatewayTestTrafficHeader {
     let header = given.test_traffic_rules.as_ref().and_then(|rules| rules.header.clone());
     header.unwrap_or_else(|| pb::GatewayTestTrafficHeader {
@@ -47,13 +47,13 @@ pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::Ga
     })
 }
 
-/// Whether there is, or can be, a certificate for hosts of this domain.
+/// Returns whether a certificate for the gateways' domain exists or can be issued.
 pub(super) fn has_certificate(view: &State, admission: &Admission) -> bool {
     let host = format!("any.{}", domain(view, &admission.domain));
     admission.has_issuer || covering(&host, view, admission).is_some()
 }
 
-/// The certificate that a load balancer can use for a host. `*` stands for one part of a name.
+/// Returns the ARN of an issued, unexpired certificate that covers `host`. A wildcard matches exactly one DNS label.
 fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
     let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
     let now_s = admission.now.unix_ms() / 1_000;
@@ -67,7 +67,8 @@ fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
     found.map(|known| crate::acm::arn(&known.id, view.scope()))
 }
 
-/// The listener of a gateway, with a certificate for this host if it needs one: its ARN where it was requested for the host alone.
+/// Ensures that the gateway has a listener and, for HTTPS, a certificate for `host`. Returns the listener, and the
+/// certificate's ARN if it was newly requested for this host.
 pub(super) fn open(
     gateway: &Gateway,
     host: &str,
@@ -98,7 +99,8 @@ pub(super) fn open(
             )));
         }
     };
-    // The names of services lead to the hosts with a proxy, and not to an address that it would have for itself.
+    // Hide the address pool so that the load balancer gets no virtual IP: service host names resolve to the hosts that
+    // run a proxy.
     let pool = std::mem::take(&mut admission.pool);
     let opened = listen(gateway, certificate, draft, admission);
     admission.pool = pool;
@@ -149,7 +151,8 @@ fn listen(
     })
 }
 
-/// Those who forget the `s` are led to it, and who issues certificates asks there. A port that somebody else has serves for that as well.
+/// Adds a listener on port 80 that redirects HTTP to HTTPS. The CA also sends its ACME challenges to that port. If the
+/// port is already in use, nothing is added, because the existing listener serves the challenges too.
 fn redirect(
     balancer: &LoadBalancer,
     port: i32,
@@ -172,7 +175,7 @@ fn redirect(
     }
 }
 
-/// What is said of hosts that no service has.
+/// Returns the listener's default action: a 404 response for host names that belong to no service.
 fn nobody() -> elb::Action {
     elb::Action {
         r#type: Some("fixed-response".to_owned()),
@@ -213,7 +216,7 @@ fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Re
     made.ok_or_else(|| ApiError::invalid("The gateway's load balancer no longer exists."))
 }
 
-/// Has a load balancer protected, logged and strict as its gateway is.
+/// Applies a gateway's deletion protection, access log and desync mitigation settings to its load balancer.
 pub(super) fn configure(
     arn: &str,
     spec: &pb::Gateway,
@@ -246,7 +249,7 @@ pub(super) fn configure(
     draft.accept(&request, admission, modify_balancer_attributes).map(drop)
 }
 
-/// Has the load balancer of a gateway follow a change of it.
+/// Updates a gateway's load balancer and test traffic rules after the gateway changes from `known` to `next`.
 pub(super) fn change(
     known: &Gateway,
     next: &Gateway,
@@ -286,7 +289,7 @@ pub(super) fn change(
 // === impl Front ===
 
 impl Front {
-    /// Where people find a host.
+    /// Returns the URL at which clients reach `host` through this listener.
     pub(super) fn url(&self, host: &str) -> String {
         match (self.is_secure, self.port) {
             (true, 443) => format!("https://{host}"),
@@ -296,7 +299,7 @@ impl Front {
         }
     }
 
-    /// The first of two free priorities in a row.
+    /// Returns the first of two consecutive unused rule priorities on the listener.
     pub(super) fn free_priority(&self, view: &State) -> i32 {
         let found = view.elb().listener(&self.listener, view.scope());
         let taken: Vec<u32> =

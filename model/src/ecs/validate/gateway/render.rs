@@ -1,4 +1,4 @@
-//! Gateways as they are shown.
+//! Renders gateways and their routes for API responses.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -12,10 +12,10 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::given;
 
-/// Load balancers of one page. Source: ECS API, `DescribeGatewayResources.maxResults`.
+/// The page size, in load balancers. Source: ECS API, `DescribeGatewayResources.maxResults`.
 const PAGE: usize = 10;
 
-/// DescribeGateway.
+/// Serves DescribeGateway.
 pub fn describe(request: &pb::DescribeGatewayRequest, view: &State) -> Result<pb::Gateway, ApiError> {
     let gateway = find(request.gateway.as_deref(), view)?;
     let mut own = gateway.balancing();
@@ -30,7 +30,7 @@ pub fn describe(request: &pb::DescribeGatewayRequest, view: &State) -> Result<pb
     })
 }
 
-/// DescribeGatewayResources: its load balancer, if it has one.
+/// Serves DescribeGatewayResources, which returns the gateway's load balancer, if it has one.
 pub fn describe_resources(
     request: &pb::DescribeGatewayResourcesRequest,
     view: &State,
@@ -48,7 +48,7 @@ pub fn describe_resources(
     Ok((gateway.arn(view.scope()), page))
 }
 
-/// DescribeGatewayRoute.
+/// Serves DescribeGatewayRoute.
 pub fn describe_route(
     request: &pb::DescribeGatewayRouteRequest,
     view: &State,
@@ -88,7 +88,7 @@ pub fn describe_route(
     })
 }
 
-/// What gateways made for a service, for those of its load balancers that are from them.
+/// Renders a service's gateway connections: one for each of its gateway routes that appears in `balancers`.
 pub fn connections(
     key: &ServiceKey,
     balancers: &[pb::LoadBalancer],
@@ -99,7 +99,7 @@ pub fn connections(
     used.map(|route| connection(key, route, view, now)).collect()
 }
 
-/// What a service asked of gateways when it was told of these load balancers.
+/// Returns the `gatewayConnectors` of the request from which the service's `balancers` were generated.
 pub fn connectors(
     key: &ServiceKey,
     balancers: &[pb::LoadBalancer],

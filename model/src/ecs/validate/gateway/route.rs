@@ -1,4 +1,5 @@
-//! The way from a gateway to a service: what is made for it, as anybody else would make it at Elastic Load Balancing.
+//! Routes from a gateway to a service. Their target groups and listener rules are created with ordinary Elastic Load
+//! Balancing requests.
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::elb::v2 as elb;
@@ -20,17 +21,19 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// Services that go through one gateway. Each needs two rules of its load balancer.
+/// The maximum number of services behind one gateway. Each service needs two listener rules on the gateway's load
+/// balancer.
 const SERVICES: usize = RULES_PER_BALANCER / 2;
-/// Source: ECS API, `GatewayConnectorDeregistrationDelay`.
+/// The allowed deregistration delay, in seconds. Source: ECS API, `GatewayConnectorDeregistrationDelay`.
 const DELAY_S: std::ops::RangeInclusive<i32> = 0..=3_600;
-/// Letters of a service's name that are in its host.
+/// The maximum number of characters of a service's name that appear in its host name.
 const LABEL: usize = 40;
 
-/// What a service runs, and under which name.
+/// The service to route to, and its task definition.
 pub(crate) type Wanted<'a> = (&'a ServiceKey, &'a TaskDefinition);
 
-/// Has the gateways of the cluster bring requests to a port of a service: what the service has of load balancers by that.
+/// Creates or updates routes from the cluster's gateways to a port of a service. Returns the resulting entries for the
+/// service's `loadBalancers`.
 pub(crate) fn connect(
     given: &[pb::GatewayConnector],
     wanted: Wanted<'_>,
@@ -72,7 +75,8 @@ pub(crate) fn connect(
     Ok(balancers)
 }
 
-/// The route as it is to be: the one that there is, if it is wanted still, or a new one.
+/// Returns the service's route through `gateway`: the existing route if it is intact, updated for `connector`, or else
+/// a new route.
 fn route(
     gateway: &Gateway,
     connector: &pb::GatewayConnector,
@@ -89,11 +93,12 @@ fn route(
             }
             known
         }
-        // It keeps its name, whatever somebody took away of it.
+        // The route is new, or some of its resources were deleted. A recreated route keeps its id, and so its host
+        // name.
         known => {
             for arn in known.iter().flat_map(Route::groups) {
                 let request = elb::DeleteTargetGroupRequest { target_group_arn: Some(arn.to_owned()) };
-                // One that somebody else has found a use for stays.
+                // Ignore errors: a target group that is still in use elsewhere stays.
                 let _ =
                     draft.decide(&request, admission, |request, view, _| target_group::delete(request, view));
             }
@@ -109,7 +114,7 @@ fn route(
     Ok(route)
 }
 
-/// Whether all is there that was made for it.
+/// Returns whether all of a route's target groups and listener rules still exist.
 fn is_whole(route: &Route, view: &State) -> bool {
     let (tables, scope) = (view.elb(), view.scope());
     let has_groups = route.groups().iter().all(|arn| tables.group(arn, scope).is_some());
@@ -190,7 +195,7 @@ fn create(
 }
 
 fn forward(groups: &[String]) -> elb::Action {
-    // One of them gets everything until a deployment moves it.
+    // The first target group gets all traffic until a deployment shifts it.
     let tuple = |(group, weight): (&String, i32)| elb::TargetGroupTuple {
         target_group_arn: Some(group.clone()),
         weight: Some(weight),
@@ -203,13 +208,13 @@ fn forward(groups: &[String]) -> elb::Action {
     }
 }
 
-/// The condition of requests to one host.
+/// Returns the listener rule condition that matches requests for `host`.
 pub(super) fn host_is(host: &str) -> elb::RuleCondition {
     let values = vec![host.to_owned()];
     elb::RuleCondition { field: Some("host-header".to_owned()), values, ..elb::RuleCondition::default() }
 }
 
-/// The condition of requests that are tests.
+/// Returns the listener rule condition that matches requests with the test traffic header.
 pub(super) fn header_is(header: &pb::GatewayTestTrafficHeader) -> elb::RuleCondition {
     elb::RuleCondition {
         field: Some("http-header".to_owned()),
@@ -251,7 +256,8 @@ fn group_request(
     }
 }
 
-/// What a connector says of health checks; what it leaves out is as target groups have it.
+/// Converts a connector's health check settings to a target group request. Omitted settings stay unset, so the target
+/// group's values apply.
 fn health_check(connector: &pb::GatewayConnector) -> elb::ModifyTargetGroupRequest {
     let given = connector.health_check.clone().unwrap_or_default();
     let protocol = match given.health_check_protocol() {
@@ -274,7 +280,7 @@ fn health_check(connector: &pb::GatewayConnector) -> elb::ModifyTargetGroupReque
     }
 }
 
-/// Has both target groups check and let go of their targets as the service wants it now.
+/// Applies changes in the connector's health check and deregistration delay to both target groups of a route.
 fn change_groups(
     route: &Route,
     connector: &pb::GatewayConnector,
@@ -317,7 +323,7 @@ fn set_delay(
     Ok(())
 }
 
-/// A name as hosts can have it: lower-case letters and digits, with hyphens between them.
+/// Converts a name to a DNS label of at most `most` characters: lower-case letters and digits, separated by hyphens.
 pub(super) fn label(name: &str, most: usize) -> String {
     let letters = name.to_lowercase();
     let words = letters.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -327,7 +333,8 @@ pub(super) fn label(name: &str, most: usize) -> String {
     if label.is_empty() { "service".to_owned() } else { label.to_owned() }
 }
 
-/// How far a route is.
+/// Returns a route's status, which depends on whether the service still uses it and whether its certificate has been
+/// issued.
 pub(super) fn status(
     route: &Route,
     key: &ServiceKey,

@@ -1,4 +1,4 @@
-//! Service Connect: what a service may ask for.
+//! Validates a service's Service Connect configuration.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -13,22 +13,22 @@ use crate::servicediscovery::{Change, Name, Namespace, Tables, next_of};
 use crate::state::State;
 use crate::validate::{Admission, unsupported};
 
-/// Source: ECS API, `ServiceConnectService`.
+/// The maximum length of a discovery name. Source: ECS API, `ServiceConnectService`.
 const NAME_LENGTH: usize = 64;
 const ALIASES: usize = 1;
-/// Network aliases of one service, over all its networks. Every agent receives them.
+/// The maximum number of network aliases of one service, across all its networks. Aliases are sent to every agent.
 const NETWORK_ALIASES: usize = 250;
-/// Source: RFC 1035, section 2.3.4.
+/// The maximum length of a DNS name. Source: RFC 1035, section 2.3.4.
 const DOMAIN_LENGTH: usize = 255;
 
-/// What was asked for, as it is kept, and the names that it needs.
+/// The Service Connect configuration to store, and the commands that create its discovery names.
 #[derive(Default)]
 pub(super) struct Connected {
     pub(super) configuration: Option<pb::ServiceConnectConfiguration>,
     pub(super) names: Vec<Command>,
 }
 
-/// Refuses what could not be obeyed.
+/// Validates a service's Service Connect configuration, and rejects options that Berth does not support.
 pub(super) fn check(
     given: Option<&pb::ServiceConnectConfiguration>,
     (key, definition): (&ServiceKey, Option<&TaskDefinition>),
@@ -48,7 +48,7 @@ pub(super) fn check(
     }
     let namespace = namespace(given.namespace(), &key.cluster, view)?;
     let mut names = Vec::new();
-    // Each of them has an address that none of the others may get.
+    // Add each new name to a copy of the tables, so that no two names get the same virtual IP.
     let mut tables = view.discovery().clone();
     for one in &given.services {
         check_one(one, definition)?;
@@ -70,7 +70,7 @@ pub(super) fn check(
     Ok(Connected { configuration: Some(configuration), names })
 }
 
-/// The namespace of a name or an ARN, or that of the cluster.
+/// Finds a namespace by name or ARN, or the cluster's default namespace if `given` is empty.
 fn namespace<'a>(given: &str, cluster: &ClusterName, view: &'a State) -> Result<&'a Namespace, ApiError> {
     let defaults = view.cluster(cluster).and_then(|cluster| cluster.spec.service_connect_defaults.as_ref());
     let default = defaults.map(pb::ClusterServiceConnectDefaults::namespace).unwrap_or_default();
@@ -82,7 +82,7 @@ fn namespace<'a>(given: &str, cluster: &ClusterName, view: &'a State) -> Result<
     find_namespace(reference, view)
 }
 
-/// The namespace of a name or an ARN.
+/// Finds a namespace by name or ARN.
 pub(crate) fn find_namespace<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiError> {
     let is_it = |known: &&Namespace| known.name == reference || known.arn(view.scope()) == reference;
     let found = view.discovery().namespaces().find(is_it);
@@ -91,7 +91,7 @@ pub(crate) fn find_namespace<'a>(reference: &str, view: &'a State) -> Result<&'a
     })
 }
 
-/// The port of a container that has a name in its definition, and the container's own.
+/// Finds the port mapping called `name`, which must be a single TCP port. Returns its container's name and the mapping.
 pub(crate) fn tcp_port<'a>(
     definition: &'a TaskDefinition,
     name: &str,
@@ -166,7 +166,8 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
     Ok(())
 }
 
-/// Certificates are those of the deployment's own authority, and their keys are kept nowhere.
+/// Validates Service Connect TLS settings. Certificates can only come from the installation's own CA, and `kmsKey` is
+/// rejected because their keys are never stored.
 fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -> Result<(), ApiError> {
     let Some(given) = given else { return Ok(()) };
     if given.kms_key.is_some() {
@@ -185,7 +186,8 @@ fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -
     }
 }
 
-/// The name that is to be made for it; nothing where the service has it already.
+/// Returns the discovery name to create or take over for a Service Connect entry, or `None` if the service already owns
+/// it.
 fn name(
     given: &pb::ServiceConnectService,
     key: &ServiceKey,
@@ -197,7 +199,7 @@ fn name(
     let is_own = |known: &Name| known.owner.as_ref() == Some(key);
     match known {
         Some(known) if is_own(known) => return Ok(None),
-        // Another service gave it up.
+        // Another service released this name, so take it over.
         Some(known) if known.owner.is_none() && known.endpoint.is_some() => {
             return Ok(Some(Name { owner: Some(key.clone()), ..next_of(known) }));
         }
@@ -228,7 +230,7 @@ fn name(
     }))
 }
 
-/// The command, in one entry with the names that it needs.
+/// Combines the commands in `names` and then `command` into one log entry.
 pub(crate) fn together(names: Vec<Command>, command: Command) -> Command {
     if names.is_empty() { command } else { Command::Together(names.into_iter().chain([command]).collect()) }
 }

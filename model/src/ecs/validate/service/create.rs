@@ -1,4 +1,4 @@
-//! CreateService.
+//! Validates CreateService.
 
 use std::collections::BTreeMap;
 
@@ -26,17 +26,17 @@ use crate::validate::draft::Draft;
 use crate::validate::{Accepted, Admission};
 use crate::volume;
 
-/// Source: ECS API, `CreateService.clientToken`.
+/// The maximum length of a client token. Source: ECS API, `CreateService.clientToken`.
 const TOKEN_LENGTH: usize = 36;
-/// Source: IAM API, `Role.Arn`.
+/// The maximum length of a role ARN. Source: IAM API, `Role.Arn`.
 const ROLE_LENGTH: usize = 2_048;
-/// Generation of a service that nobody has updated.
+/// The generation of a service that has never been updated.
 const FIRST_GENERATION: u64 = 1;
 
-/// What a service is to run, how it is launched, and how others reach it by name.
+/// A new service's task definition, launch settings and Service Connect configuration.
 type Deployed<'a> = (Option<&'a TaskDefinition>, Option<Launched>, Option<pb::ServiceConnectConfiguration>);
 
-/// CreateService. The same call with the same token again is admitted and changes nothing.
+/// Validates CreateService. A retry with the same client token and parameters succeeds and changes nothing.
 pub fn create(
     request: &pb::CreateServiceRequest,
     view: &State,
@@ -92,7 +92,8 @@ pub fn create(
     Ok((key, draft.finish_with(command)))
 }
 
-/// A DAEMON service runs on the hosts of all providers, so a default strategy that names some does not apply to it.
+/// Returns the service's launch type. A DAEMON service runs on the hosts of all capacity providers, so it gets EC2
+/// instead of a cluster default strategy that names user-created providers.
 fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<Option<i32>, ApiError> {
     if request.scheduling_strategy() != pb::SchedulingStrategy::Daemon {
         return Ok(request.launch_type);
@@ -103,7 +104,8 @@ fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<
     Ok(request.launch_type.or_else(|| ignores_default.then_some(pb::LaunchType::Ec2.into())))
 }
 
-/// The same request with the load balancers that gateways make for it; nothing where it names no port for them.
+/// Creates the service's gateway routes, and returns a copy of the request with their load balancers added. Returns
+/// `None` if the request has no `gatewayConnectors`.
 fn connected(
     request: &pb::CreateServiceRequest,
     (key, definition): (&ServiceKey, Option<&TaskDefinition>),
@@ -122,7 +124,7 @@ fn connected(
     Ok(Some(pb::CreateServiceRequest { load_balancers, ..request.clone() }))
 }
 
-/// A number of tasks that a service may want.
+/// Checks that a service's desired count is neither negative nor above the limit.
 pub(super) fn desired_count(count: i32) -> Result<u32, ApiError> {
     let count = u32::try_from(count).map_err(|_| ApiError::invalid("desiredCount must not be negative."))?;
     if count > TASKS_PER_SERVICE {
@@ -131,7 +133,7 @@ pub(super) fn desired_count(count: i32) -> Result<u32, ApiError> {
     Ok(count)
 }
 
-/// The restart policy as it is stored: none when every task is replaced.
+/// Validates a service's restart policy and returns it for storage. `None` means that every stopped task is replaced.
 pub(super) fn restart_policy(
     given: Option<pb::ServiceRestartPolicy>,
     is_supported: bool,
@@ -182,7 +184,7 @@ fn extras(request: &pb::CreateServiceRequest) -> Extras<'_> {
     }
 }
 
-/// Who is to deploy it.
+/// Returns the deployment controller to store. `CODE_DEPLOY` is stored as `Controller::Ecs`.
 fn controller(request: &pb::CreateServiceRequest) -> Result<Controller, ApiError> {
     let kind = request.deployment_controller.as_ref().and_then(|controller| controller.r#type);
     let kind = enums::member::<pb::DeploymentControllerType>("deploymentController.type", kind)?;
@@ -197,7 +199,7 @@ fn controller(request: &pb::CreateServiceRequest) -> Result<Controller, ApiError
     })
 }
 
-/// Whether CodeDeploy has to be asked for deployments.
+/// Returns `CodeDeploy` if the request selects that deployment controller, and `Ecs` otherwise.
 fn by_whom(request: &pb::CreateServiceRequest) -> pb::DeploymentControllerType {
     match request.deployment_controller.as_ref().map(|controller| controller.r#type()) {
         Some(pb::DeploymentControllerType::CodeDeploy) => pb::DeploymentControllerType::CodeDeploy,
@@ -205,7 +207,7 @@ fn by_whom(request: &pb::CreateServiceRequest) -> pb::DeploymentControllerType {
     }
 }
 
-/// What belongs to the task sets of a service cannot be given to the service itself.
+/// For a service with the EXTERNAL deployment controller, rejects the fields that belong on its task sets.
 fn check_external(request: &pb::CreateServiceRequest) -> Result<(), ApiError> {
     let given = [
         (request.task_definition.as_deref().is_some_and(|text| !text.is_empty()), "taskDefinition"),
@@ -314,7 +316,8 @@ fn build(
     Ok(service)
 }
 
-/// The ARN of the role that is given by name, path or ARN. It has no effect: Berth registers targets itself.
+/// Returns the ARN of a role given by name, path or ARN. The role has no effect, because Berth registers targets
+/// itself.
 fn role_arn(role: &str, view: &Installation) -> Result<Option<String>, ApiError> {
     if role.len() > ROLE_LENGTH || !role.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(ApiError::invalid("role must be the name or the ARN of a role."));
@@ -331,7 +334,8 @@ fn scheduling(is_daemon: bool) -> pb::SchedulingStrategy {
     if is_daemon { pb::SchedulingStrategy::Daemon } else { pb::SchedulingStrategy::Replica }
 }
 
-/// A name is taken by what is ACTIVE or DRAINING, unless this is the call that took it.
+/// Rejects a name that an ACTIVE or DRAINING service already has, unless the request is a retry of the one that created
+/// that service.
 fn check_existing(view: &State, wanted: &Service) -> Result<(), ApiError> {
     let Some(existing) = view.service(&wanted.key) else { return Ok(()) };
     match existing.status {
@@ -342,7 +346,7 @@ fn check_existing(view: &State, wanted: &Service) -> Result<(), ApiError> {
         ServiceStatus::Active => {}
     }
     let same_token = existing.client_token.is_some() && existing.client_token == wanted.client_token;
-    // After an update nobody knows any more what it was created with: the token alone has to do.
+    // An update overwrites the creation parameters, so after one only the client token is compared.
     let same_count = existing.is_daemon() || existing.desired_count == wanted.desired_count;
     let same_parameters = existing.generation > FIRST_GENERATION
         || (same_count

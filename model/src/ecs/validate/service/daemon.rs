@@ -1,4 +1,5 @@
-//! What a DAEMON service cannot be given: how many tasks it has and where they go follows from the instances.
+//! Rejects settings that do not apply to a DAEMON service, whose task count and placement follow from the cluster's
+//! instances.
 //!
 //! Source: ECS API, `schedulingStrategy`.
 
@@ -9,11 +10,12 @@ use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::service::DeploymentBounds;
 use crate::ecs::service::task_set::Controller;
 
-/// The bounds of a DAEMON service that says nothing: an old task stops before the new one starts, everywhere at once.
+/// The default deployment percentages of a DAEMON service: on all hosts at once, the old task stops before the new one
+/// starts.
 pub(super) const BOUNDS: DeploymentBounds =
     DeploymentBounds { minimum_healthy_percent: 0, maximum_percent: 100 };
 
-/// Task sets are of REPLICA services only.
+/// Rejects the EXTERNAL deployment controller, because only REPLICA services can have task sets.
 pub(super) fn check_controller(controller: Controller) -> Result<(), ApiError> {
     match controller {
         Controller::Ecs => Ok(()),
@@ -23,7 +25,7 @@ pub(super) fn check_controller(controller: Controller) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects a strategy with providers that users created.
+/// Rejects a capacity provider strategy that names user-created providers.
 pub(super) fn check_strategy(strategy: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
     if is_custom(strategy) {
         return Err(ApiError::invalid(
@@ -34,7 +36,7 @@ pub(super) fn check_strategy(strategy: &[pb::CapacityProviderStrategyItem]) -> R
     Ok(())
 }
 
-/// Refuses what only a REPLICA service has.
+/// Rejects settings that only a REPLICA service can have.
 pub(super) fn check(
     desired_count: Option<i32>,
     strategy: &[pb::PlacementStrategy],

@@ -1,4 +1,4 @@
-//! Deployment configurations: percentages, circuit breaker, alarms and hooks.
+//! Validates a service's deployment configuration: percentages, circuit breaker, alarms and hooks.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -10,17 +10,18 @@ use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{DeploymentBounds, Service};
 use crate::state::State;
 
-/// What a deployment configuration comes to.
+/// A validated deployment configuration.
 #[derive(Clone)]
 pub(super) struct Parsed {
     pub(super) bounds: DeploymentBounds,
     pub(super) settings: DeploymentSettings,
-    /// What is echoed.
+    /// The configuration as API responses show it.
     pub(super) echo: pb::DeploymentConfiguration,
 }
 
-/// Reads a deployment configuration over what is in force. Absent members stay as they are, but for the list of hooks,
-/// of which nobody can see whether it is absent or empty. A service that does not exist yet begins with `defaults`.
+/// Validates a deployment configuration and merges it onto the service's current one. Omitted fields keep their values,
+/// except for the list of hooks, because an omitted list cannot be distinguished from an empty one. A new service
+/// starts from `defaults`.
 pub(super) fn parse(
     given: Option<&pb::DeploymentConfiguration>,
     current: Option<&Service>,
@@ -70,7 +71,8 @@ pub(super) fn parse(
 // === impl Parsed ===
 
 impl Parsed {
-    /// A service with task sets may have the percentages, which tools send by default, but nothing that acts on deployments.
+    /// Rejects deployment settings for a service with task sets. Only the percentages are allowed, because tools send
+    /// them by default.
     pub(super) fn check_controller(&self, controller: Controller) -> Result<(), ApiError> {
         if controller == Controller::External && self.settings != DeploymentSettings::default() {
             return Err(ApiError::invalid(
@@ -128,7 +130,7 @@ fn early_success(given: &pb::DeploymentEarlySuccessCriteria) -> Result<Option<Ea
     Ok(given.enable().then_some(EarlySuccess { healthy_percent, after_cleanup }))
 }
 
-/// The percentages over those in force.
+/// Validates and returns the deployment percentages. Omitted values are taken from `current`.
 fn bounds(
     given: Option<&pb::DeploymentConfiguration>,
     current: DeploymentBounds,
@@ -167,7 +169,7 @@ fn check(bounds: DeploymentBounds) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// What ECS shows of a rolling deployment of which nothing was said.
+/// Returns the default rolling deployment configuration, as ECS shows it.
 fn echo() -> pb::DeploymentConfiguration {
     pb::DeploymentConfiguration {
         deployment_circuit_breaker: Some(pb::DeploymentCircuitBreaker {

@@ -1,8 +1,9 @@
-//! Lifecycle hooks of deployments: what they may be, and at which stages.
+//! Validates the lifecycle hooks of service deployments: their targets, stages and timeouts.
 //!
-//! ECS knows Lambda functions and pauses. In the place of a function's ARN stand here an `http://` or `https://` URL, or
-//! a task definition whose task has to exit with 0: by family, `family:revision` or ARN, or `task-definition:target` for
-//! that of the revision being deployed. `hookDetails` then has `containerOverrides`, as RunTask takes them.
+//! ECS hooks are Lambda functions or pauses. In place of a function ARN, Berth accepts an `http://` or `https://` URL,
+//! or a task definition whose task must exit with 0. The task definition is given by family, `family:revision` or ARN,
+//! or as `task-definition:target` for that of the revision being deployed. For a task hook, `hookDetails` can hold
+//! `containerOverrides` in RunTask's format.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -22,14 +23,15 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// The task definition of the revision that is deployed.
+/// The hook target that refers to the task definition of the revision being deployed.
 const TARGET: &str = "task-definition:target";
 
-/// Source: ECS API, `timeoutInMinutes`.
+/// The allowed range of a hook's timeout. Source: ECS API, `timeoutInMinutes`.
 const TIMEOUT_MINUTES: RangeInclusive<i32> = 1..=20_160;
 const DEFAULT_TIMEOUT_MINUTES: i32 = 1_440;
 
-/// The hooks of a deployment configuration, whose traffic may move.
+/// Validates the lifecycle hooks of a deployment configuration. Hooks at traffic shift stages require `is_shifting`,
+/// which means that the strategy shifts traffic.
 pub(super) fn parse(
     given: &[pb::DeploymentLifecycleHook],
     is_shifting: bool,
@@ -115,7 +117,7 @@ fn timeout(
     Ok((Duration::from_secs(seconds), parse_action(action)))
 }
 
-/// What is to happen; back, when nothing is said.
+/// Converts a hook's timeout action, which defaults to rollback.
 fn parse_action(action: Option<pb::DeploymentLifecycleHookAction>) -> HookAction {
     match action {
         Some(pb::DeploymentLifecycleHookAction::Continue) => HookAction::Continue,
@@ -135,7 +137,8 @@ fn task(reference: &str, details: Option<&Value>, view: &State) -> Result<HookTa
     Ok(HookTarget::Task { definition, overrides: overrides.map(Wire::new) })
 }
 
-/// The overrides that `hookDetails` describes. What a hook's task needs stays what its definition says.
+/// Parses the container overrides in `hookDetails`. Only the command and environment can be overridden, so a hook's
+/// task needs the resources of its definition.
 fn overrides(details: Option<&Value>) -> Result<Option<pb::TaskOverride>, ApiError> {
     let malformed = |what: &str| ApiError::invalid(format!("hookDetails of a lifecycle hook: {what}."));
     let Some(details) = details else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The load balancers of a service: which containers get requests, and from which target groups.
+//! Validates a service's `loadBalancers`, which connect container ports to target groups.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -9,12 +9,13 @@ use crate::servicediscovery::view::alias;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// Source: ECS API, `CreateService.loadBalancers`.
+/// The maximum number of load balancers of a service. Source: ECS API, `CreateService.loadBalancers`.
 const MOST: usize = 5;
-/// A Compose service has one target group for each published port.
+/// The higher load balancer limit for services with network aliases. A Compose service needs one target group for each
+/// published port.
 const MOST_WITH_ALIASES: usize = 250;
 
-/// Refuses what could not be obeyed.
+/// Validates the `loadBalancers` of a service or task set against its task definition and the existing load balancers.
 pub(crate) fn check(
     given: &[pb::LoadBalancer],
     definition: &TaskDefinition,
@@ -26,7 +27,8 @@ pub(crate) fn check(
     given.iter().try_for_each(|one| check_one(one, definition, view))
 }
 
-/// A service without a task definition of its own has task sets, and those have the load balancers.
+/// Validates a service's `loadBalancers`. A service without a task definition uses task sets, and must specify load
+/// balancers on those instead.
 pub(super) fn check_service(
     given: &[pb::LoadBalancer],
     connect: Option<&pb::ServiceConnectConfiguration>,
@@ -75,7 +77,7 @@ fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State
     let port = given.container_port();
     let protocol = group.spec.protocol();
     if protocol == "TCP_UDP" && !has_address {
-        // Both would have to get the same port of the host.
+        // The TCP and UDP mappings would need the same host port, which only `awsvpc` guarantees.
         return Err(unsupported("A TCP_UDP target group with a network mode other than awsvpc"));
     }
     let fits = |mapping: &pb::PortMapping| {
@@ -90,7 +92,8 @@ fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State
     Ok(())
 }
 
-/// A Classic Load Balancer forwards to fixed ports of hosts, so the container needs one of them as its host port.
+/// Validates a Classic Load Balancer entry. Such a load balancer forwards to fixed host ports, so the container must
+/// use one of those as its host port.
 fn check_classic(
     given: &pb::LoadBalancer,
     definition: &TaskDefinition,

@@ -1,6 +1,6 @@
-//! `availabilityZoneRebalancing`: what a service must be like for it, and what holds when nothing is said.
+//! Validates a service's `availabilityZoneRebalancing` setting and applies its default.
 //!
-//! Source: ECS API: ENABLED when a service is created without a word about it, as it is when it is updated so.
+//! Source: ECS API. If omitted, the setting is ENABLED in CreateService and unchanged in UpdateService.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -10,7 +10,8 @@ use crate::core::wire::Wire;
 use crate::ecs::plan::rebalance::hindrance;
 use crate::ecs::service::Service;
 
-/// The same service with what was asked for. A service that could not be rebalanced is not, unless that was asked for.
+/// Returns a new service with its rebalancing setting filled in. If the service cannot be rebalanced, the default is
+/// DISABLED and an explicit ENABLED is an error.
 pub(super) fn created(asked: Option<i32>, service: Service) -> Result<Service, ApiError> {
     use pb::AvailabilityZoneRebalancing::{Disabled, Enabled};
     let setting = match asked_for(asked)? {
@@ -25,12 +26,12 @@ pub(super) fn created(asked: Option<i32>, service: Service) -> Result<Service, A
     Ok(Service { spec: Wire::new(spec), ..service })
 }
 
-/// What was asked for, if anything was.
+/// Parses a request's `availabilityZoneRebalancing`. Returns `None` if it is omitted.
 pub(super) fn asked_for(asked: Option<i32>) -> Result<Option<pb::AvailabilityZoneRebalancing>, ApiError> {
     member::<pb::AvailabilityZoneRebalancing>("availabilityZoneRebalancing", asked)
 }
 
-/// Refuses to rebalance a service that cannot be.
+/// Returns an error if the service does not support Availability Zone rebalancing.
 pub(super) fn check(service: &Service) -> Result<(), ApiError> {
     let Some(why) = hindrance(service) else { return Ok(()) };
     Err(ApiError::invalid(format!("Availability Zone rebalancing cannot be ENABLED for the service: {why}.")))

@@ -1,4 +1,4 @@
-//! The names under which the tasks of a service are found.
+//! Validates a service's `serviceRegistries`, the Cloud Map services in which its tasks are registered for discovery.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -6,10 +6,11 @@ use crate::core::error::ApiError;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::state::State;
 
-/// Source: ECS API, `CreateService.serviceRegistries`.
+/// The maximum number of service registries. Source: ECS API, `CreateService.serviceRegistries`.
 const MOST: usize = 1;
 
-/// Refuses what could not be obeyed.
+/// Validates the `serviceRegistries` of a service or task set against its task definition and the existing Cloud Map
+/// services.
 pub(crate) fn check(
     given: &[pb::ServiceRegistry],
     definition: &TaskDefinition,
@@ -21,7 +22,8 @@ pub(crate) fn check(
     given.iter().try_for_each(|one| check_one(one, definition, view))
 }
 
-/// As with load balancers, task sets have their own.
+/// Validates a service's `serviceRegistries`. A service without a task definition uses task sets, and must specify
+/// registries on those instead.
 pub(super) fn check_service(
     given: &[pb::ServiceRegistry],
     definition: Option<&TaskDefinition>,

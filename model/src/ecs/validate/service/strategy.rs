@@ -1,4 +1,5 @@
-//! Deployment strategies: how traffic moves to a new revision, and what a service needs for that.
+//! Validates deployment strategies, which define how traffic shifts to a new revision, and checks that a service meets
+//! their requirements.
 
 use std::time::Duration;
 
@@ -14,13 +15,15 @@ use crate::elbv2::view::weight;
 use crate::state::State;
 use crate::validate::unsupported;
 
-/// Source: ECS API, `LinearConfiguration` and `CanaryConfiguration`. Shares are in thousandths.
+/// The minimum step percentage, default step percentage and default bake time in minutes, for linear and canary
+/// deployments. Source: ECS API, `LinearConfiguration` and `CanaryConfiguration`.
 const LINEAR: (f64, f64, i32) = (3.0, 10.0, 6);
 const CANARY: (f64, f64, i32) = (0.1, 5.0, 10);
-/// A day.
+/// The maximum bake time: one day.
 const MOST_MINUTES: i32 = 1_440;
 
-/// Reads the strategy of a deployment configuration over what is in force, which is shown afterwards.
+/// Validates the strategy in `given` and merges it into `shown`, the current configuration that responses echo. Returns
+/// `None` for a rolling deployment.
 pub(super) fn parse(
     given: &pb::DeploymentConfiguration,
     shown: &mut pb::DeploymentConfiguration,
@@ -94,7 +97,7 @@ fn minutes(name: &str, given: Option<i32>, otherwise: i32) -> Result<i32, ApiErr
     Err(ApiError::invalid(format!("{name} must be between 0 and {MOST_MINUTES}, not {minutes}.")))
 }
 
-/// Thousandths, which is as fine as it goes.
+/// Converts a traffic percentage to thousandths, the finest supported resolution.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is within its bounds")]
 fn share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
     let share = (percent * 10.0).round();
@@ -106,7 +109,8 @@ fn share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
     )))
 }
 
-/// Whether a service has what its strategy needs: two target groups of each load balancer, and rules between them.
+/// Checks that a service has what its deployment strategy needs: for each load balancer, two target groups and listener
+/// rules that shift traffic between them.
 pub(super) fn check(spec: &pb::Service, settings: &DeploymentSettings, view: &State) -> Result<(), ApiError> {
     for balancer in &spec.load_balancers {
         if let Some(advanced) = &balancer.advanced_configuration {

@@ -1,4 +1,4 @@
-//! What ECS can do for a service and this deployment cannot yet.
+//! Rejects ECS service features that Berth does not support.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -6,7 +6,7 @@ use crate::core::enums::member;
 use crate::core::error::ApiError;
 use crate::validate::unsupported;
 
-/// Members that CreateService and UpdateService share, as far as they were given.
+/// The optional fields of CreateService and UpdateService that are checked for invalid values and unsupported features.
 #[derive(Default)]
 pub(super) struct Extras<'a> {
     pub(super) scheduling: Option<i32>,
@@ -19,7 +19,7 @@ pub(super) struct Extras<'a> {
 // === impl Extras ===
 
 impl Extras<'_> {
-    /// Refuses the first one that would have an effect. What only says that a feature is off is no request for it.
+    /// Rejects invalid values and unsupported features. An empty setting does not enable a feature, so it is accepted.
     pub(super) fn check(&self) -> Result<(), ApiError> {
         member::<pb::SchedulingStrategy>("schedulingStrategy", self.scheduling)?;
         let controller = self.controller.and_then(|controller| controller.r#type);

@@ -1,4 +1,5 @@
-//! UpdateService: what is absent stays, an empty list clears, and only some members start a deployment.
+//! Validates UpdateService. An omitted field keeps its value, an empty list clears it, and only some fields start a
+//! deployment.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +30,9 @@ use crate::validate::draft::Draft;
 use crate::validate::{Accepted, Admission};
 use crate::volume;
 
-/// UpdateService. Of its members taskDefinition, networkConfiguration, loadBalancers, serviceRegistries,
-/// serviceConnectConfiguration and forceNewDeployment start a deployment, all but the last only when they say something new.
+/// Validates UpdateService. A deployment starts if `forceNewDeployment` or `platformVersion` is set, or if the task
+/// definition, network configuration, volumes, `atMostOne`, capacity provider strategy, load balancers, service
+/// registries or Service Connect configuration change.
 pub fn update(
     request: &pb::UpdateServiceRequest,
     view: &State,
@@ -43,7 +45,7 @@ pub fn update(
     deploy(request, view, admission)
 }
 
-/// The same, whoever deploys the service.
+/// Validates UpdateService like [`update`], but also allows deployments of services that CodeDeploy controls.
 pub(crate) fn deploy(
     request: &pb::UpdateServiceRequest,
     view: &State,
@@ -73,7 +75,7 @@ pub(crate) fn deploy(
     spec.load_balancers =
         through_gateways(request, service, (spec.load_balancers, own), &mut draft, admission)?;
     let view = &draft.view().clone();
-    // Also of what stays: the new definition has to have its ports.
+    // Revalidate Service Connect even if it is unchanged, because a new task definition must still have its ports.
     let connected = request.service_connect_configuration.as_ref();
     let connected = connected.or(spec.service_connect_configuration.as_ref()).cloned();
     let for_whom = (&service.key, definition.map(AsRef::as_ref));
@@ -141,8 +143,8 @@ pub(crate) fn deploy(
     Ok((key, draft.finish_with(command)))
 }
 
-/// The load balancers of a service, with those that gateways make for it. What a service asks of gateways is asked again when it is deployed:
-/// the cluster may have others by then, and the port may be another.
+/// Returns the service's load balancers after an update, including those of its gateway routes. A new deployment
+/// resolves the gateway connectors again, because the cluster's gateways or the port may have changed.
 fn through_gateways(
     request: &pb::UpdateServiceRequest,
     service: &Service,
@@ -161,7 +163,8 @@ fn through_gateways(
     let is_left = draft.view().gateways_of(&key.cluster).next().is_none();
     let is_deployed = request.force_new_deployment() || request.task_definition.is_some();
     if is_deployed && is_left && given.is_none() {
-        // A cluster that left its gateways keeps them for a service until this.
+        // After a cluster is disassociated from its gateways, a service keeps its routes until its next deployment,
+        // which is this one.
         return Ok(own);
     }
     let connectors = given.or_else(|| {
@@ -193,7 +196,7 @@ fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {
     }
 }
 
-/// What is echoed of the service after the update.
+/// Returns the service fields that responses echo, with the update applied.
 fn spec(
     request: &pb::UpdateServiceRequest,
     service: &Service,
@@ -210,7 +213,7 @@ fn spec(
         spec.placement_strategy.clone_from(&list.items);
     }
     if request.network_configuration.is_some() {
-        // An empty configuration clears it, for a change to another network mode.
+        // An empty `networkConfiguration` clears the stored one, to allow a change to another network mode.
         let given = request.network_configuration.as_ref().filter(|it| it.awsvpc_configuration.is_some());
         spec.network_configuration = launch::echo(given);
     }
@@ -224,7 +227,7 @@ fn spec(
         spec.platform_version = Some(version.clone());
     }
     if let Some(list) = &request.capacity_provider_strategy {
-        // Without a strategy what was launched by one goes on as it is.
+        // If the strategy is cleared, the service falls back to the equivalent launch type, FARGATE or EC2.
         spec.launch_type = match (list.items.is_empty(), fargate::is_of(&spec)) {
             (true, true) => Some(pb::LaunchType::Fargate.into()),
             (true, false) => spec.launch_type.or(Some(pb::LaunchType::Ec2 as i32)),
@@ -232,7 +235,7 @@ fn spec(
         };
         spec.capacity_provider_strategy = filled(&list.items);
         if is_custom(&list.items) {
-            // The version that it had on Fargate does not apply.
+            // The previous Fargate platform version does not apply to user-created capacity providers.
             spec.platform_version = request.platform_version.clone().filter(|version| !version.is_empty());
         }
     }
@@ -263,7 +266,8 @@ fn spec(
 
 const TASK_SETS: &str = "Use task sets instead.";
 
-/// What a deployment changes is changed by whoever deploys the service.
+/// Rejects changes that need a deployment, for a service whose deployments are controlled by CodeDeploy or through task
+/// sets.
 fn check_deployed(request: &pb::UpdateServiceRequest, by: &str, instead: &str) -> Result<(), ApiError> {
     let given = [
         (request.task_definition.as_deref().is_some_and(|text| !text.is_empty()), "task definition"),
@@ -298,7 +302,7 @@ fn starts_deployment(
         || definition.is_some_and(|definition| definition.key != service.task_definition)
         || spec.network_configuration != service.spec.network_configuration
         || spec.volume_configurations != service.spec.volume_configurations
-        // A task is fenced or not from its start.
+        // `atMostOne` takes effect only when a task starts, so changing it needs new tasks.
         || spec.deployment_configuration.as_ref().is_some_and(|it| it.at_most_one() != service.settings.at_most_one)
         || spec.capacity_provider_strategy != service.spec.capacity_provider_strategy
         || spec.load_balancers != service.spec.load_balancers
@@ -307,7 +311,8 @@ fn starts_deployment(
         || request.platform_version.as_deref().is_some_and(|version| !version.is_empty())
 }
 
-/// Refuses what the new deployment could not be launched with, and fills in what its strategy leaves out.
+/// Validates the launch settings of the new deployment, and fills in the defaults of its platform version and capacity
+/// provider strategy.
 fn check_launch(
     spec: &mut pb::Service,
     definition: &TaskDefinition,

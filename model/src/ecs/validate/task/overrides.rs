@@ -1,4 +1,4 @@
-//! Overrides: what a call changes of the task definition, and what the task needs then.
+//! Validates the task overrides of RunTask and StartTask, and computes the task's resulting requirements.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::ecs::validate::launch::gpus;
 use crate::ecs::validate::task_definition::container::check_environment_files;
 use crate::ecs::validate::task_definition::size;
 
-/// The facts of the definition with the overrides over them.
+/// Returns the task definition's `Facts` with the overrides applied.
 pub(super) fn facts(
     definition: &TaskDefinition,
     overrides: Option<&pb::TaskOverride>,
@@ -50,8 +50,8 @@ pub(super) fn facts(
     Ok(facts)
 }
 
-/// The overrides as a task keeps them: its sizes in units and MiB, as those of its definition are, and nothing where nothing was
-/// said. Agents read only numbers.
+/// Returns the overrides for storage, with the task's `cpu` and `memory` converted to CPU units and MiB, as in a stored
+/// definition, because agents parse only plain numbers. Omitted sizes stay unset.
 pub(super) fn in_units(overrides: &pb::TaskOverride, facts: &Facts) -> pb::TaskOverride {
     let size = |given: &Option<String>, found: Option<u32>| {
         let is_given = given.as_deref().is_some_and(|text| !text.is_empty());
@@ -118,7 +118,7 @@ fn change_container(
     Ok(())
 }
 
-/// Attributes that the task needs because of the overrides.
+/// Adds the instance attributes that the overrides require to `facts`.
 fn require(facts: &mut Facts, overrides: &pb::TaskOverride) {
     let role = overrides.task_role_arn.as_deref().is_some_and(|role| !role.is_empty());
     let files = overrides.container_overrides.iter().any(|change| !change.environment_files.is_empty());
@@ -131,7 +131,7 @@ fn require(facts: &mut Facts, overrides: &pb::TaskOverride) {
     }
 }
 
-/// What holds of a definition by registration must hold with the overrides as well.
+/// Checks that the CPU and memory rules of task definition registration still hold with the overrides applied.
 fn check_sizes(facts: &Facts) -> Result<(), ApiError> {
     let cpu_units: u64 = facts.containers.iter().map(|container| u64::from(container.cpu_units)).sum();
     if facts.task_cpu_units.is_some_and(|task| cpu_units > u64::from(task)) {
@@ -150,7 +150,7 @@ fn check_sizes(facts: &Facts) -> Result<(), ApiError> {
     }
 }
 
-/// What registration says with ClientException is InvalidParameterException here.
+/// Converts a ClientException from the task definition checks to the InvalidParameterException that overrides use.
 fn invalid(error: ApiError) -> ApiError {
     ApiError::invalid(error.message)
 }

@@ -1,4 +1,5 @@
-//! RunTask with a queue: the tasks wait for their places instead of being refused, with or without managed scaling.
+//! RunTask with the `queue` option: the tasks wait for placement instead of being rejected, with or without managed
+//! scaling.
 
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use crate::ecs::command::QueueTasks;
 use crate::ecs::task::{Queueing, Task};
 use crate::state::State;
 
-/// From the lowest to the highest priority; without one a task has that of the middle.
+/// The allowed queue priorities, from lowest to highest. The default is 0.
 const PRIORITIES: std::ops::RangeInclusive<i32> = -1000..=1000;
 
-/// The longest that a task may be told to wait: a week.
+/// The maximum queue timeout: one week.
 const LONGEST_WAIT_S: i32 = 7 * 24 * 3600;
 
-/// How tasks are to wait, if they are.
+/// Validates RunTask's queue options. Returns `None` if the request has none.
 pub(super) fn parse(
     request: Option<&pb::QueueOptions>,
     now: Timestamp,
@@ -47,7 +48,7 @@ pub(super) fn parse(
     Ok(Some(Queueing { priority, deadline, claimed_at: None }))
 }
 
-/// Puts a task of each id into the queue.
+/// Builds the result of a RunTask that queues one task for each of `ids`.
 pub(super) fn start(
     template: &Template<'_>,
     queueing: Queueing,

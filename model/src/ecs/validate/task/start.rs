@@ -1,4 +1,4 @@
-//! RunTask and StartTask.
+//! Validates RunTask and StartTask, and places their tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,25 +25,25 @@ use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::{Admission, check_names};
 
-/// Source: ECS API, `RunTask.startedBy` and `StartTask.startedBy`.
+/// The maximum lengths of `startedBy`. Source: ECS API, `RunTask.startedBy` and `StartTask.startedBy`.
 const RUN_STARTED_BY_LENGTH: usize = 128;
 const START_STARTED_BY_LENGTH: usize = 36;
 
-/// What RunTask and StartTask come to.
+/// The result of validating RunTask or StartTask.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Start {
-    /// The cluster of the tasks.
     pub cluster: ClusterName,
-    /// What to propose; nothing when no task could be placed, or when all of them are there already.
+    /// The command to propose. `None` if no task could be placed, or if an earlier call with the same client token
+    /// already started the tasks.
     pub command: Option<Command>,
-    /// The tasks to answer with: those of the command, or those that an earlier call with the same token started. Of
-    /// the former, the ones that the command's outcome names as refused are not there: see [`super::refusal`].
+    /// The tasks for the response: those in `command`, or those that an earlier call with the same client token
+    /// started. Tasks that are rejected when the command is applied are never created: see [`super::refusal`].
     pub tasks: Vec<TaskId>,
-    /// Why the others could not be placed.
+    /// The reasons why the remaining tasks could not be placed.
     pub failures: Vec<pb::Failure>,
 }
 
-/// RunTask.
+/// Validates RunTask, and places or queues its tasks.
 pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission) -> Result<Start, ApiError> {
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?;
     let count = task_count(request)?;
@@ -84,13 +84,13 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     for (pool, providers) in by_pool {
         let rules = template.rules_in(pool);
         let mut placer = Placer::new(&request_of(&template, &rules, view, seed));
-        // A placed task gets it too, so that it waits if another request takes its place first.
+        // A placed task also gets queue settings, so that it waits if a concurrent request takes its capacity first.
         let queue = may_wait(pool).then(|| capacity_provider::queueing(admission.now));
         for provider in providers {
             let (instance, decision) = match placer.decide(&template.needs) {
                 Ok((instance, decision)) => (instance, Some(Arc::new(decision))),
                 Err(_) if queue.is_some() => (InstanceId::NOWHERE, None),
-                // The others are of the same kind: they would be refused for the same reasons.
+                // The remaining tasks of this capacity provider are identical, so they would fail for the same reasons.
                 Err(refusals) => {
                     start.failures.extend(refusals.failures());
                     break;
@@ -105,7 +105,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     Ok(start.finish(&template, view))
 }
 
-/// Reads a RunTask without starting anything, and gives `ask` what the placer would be given.
+/// Validates a RunTask request without starting tasks, and calls `ask` with the inputs that the placer would receive.
 pub(crate) fn with_placement<T>(
     request: &pb::RunTaskRequest,
     view: &State,
@@ -119,7 +119,7 @@ pub(crate) fn with_placement<T>(
     ask(&request_of(&template, &rules, view, seed), &template.needs)
 }
 
-/// StartTask.
+/// Validates StartTask, which starts a task on each of the named instances.
 pub fn start(
     request: &pb::StartTaskRequest,
     view: &State,
@@ -201,7 +201,7 @@ fn of_start<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> Call
     Call {
         task_definition: request.task_definition.as_deref(),
         launch: Launch {
-            // Whoever names an instance has it.
+            // StartTask names the caller's own instances, so the launch type is always EC2.
             launch_type: Some(pb::LaunchType::Ec2.into()),
             strategy: &[],
             cluster,
@@ -223,7 +223,7 @@ fn of_start<'a>(request: &'a pb::StartTaskRequest, cluster: &'a Cluster) -> Call
     }
 }
 
-/// What the placer answered.
+/// The result of placement: the placed tasks, and the failures of the others.
 #[derive(Default)]
 struct Placed {
     tasks: Vec<Task>,

@@ -1,4 +1,4 @@
-//! What all tasks of one RunTask or StartTask have in common.
+//! The template for all tasks of one RunTask or StartTask request.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,13 +29,13 @@ use crate::volume::{self, Attachment, Claim, Source, task_volume_name};
 const GROUP_LENGTH: usize = 255;
 const REFERENCE_LENGTH: usize = 1024;
 
-/// Members that RunTask and StartTask share.
+/// The request fields that RunTask and StartTask share.
 pub(super) struct Call<'a> {
     pub(super) task_definition: Option<&'a str>,
     pub(super) launch: Launch<'a>,
     pub(super) group: Option<&'a str>,
     pub(super) started_by: Option<&'a str>,
-    /// Most characters of `started_by`.
+    /// The maximum length of `started_by`, in characters.
     pub(super) started_by_length: usize,
     pub(super) reference_id: Option<&'a str>,
     pub(super) overrides: Option<&'a pb::TaskOverride>,
@@ -48,26 +48,26 @@ pub(super) struct Call<'a> {
     pub(super) strategy: &'a [pb::PlacementStrategy],
 }
 
-/// A task but for its id and its instance.
+/// All properties of a new task except its id and instance.
 pub(super) struct Template<'a> {
     pub(super) cluster: &'a ClusterName,
-    /// Those of the definition with the overrides over them.
+    /// The task definition's facts, with the overrides applied.
     pub(super) facts: Facts,
     pub(super) needs: Requirements,
     pub(super) group: Arc<str>,
-    /// The placement rules, without the constraint of a provider.
+    /// The placement rules, without the constraint that confines a task to its capacity provider.
     pub(super) rules: PlacementRules,
     pub(super) is_fargate: bool,
-    /// How the tasks are divided between providers; empty without.
+    /// The capacity provider strategy that divides the tasks between providers. Empty if there is none.
     providers: Vec<pb::CapacityProviderStrategyItem>,
     definition: &'a TaskDefinition,
     started_by: Option<Arc<str>>,
     overrides: Option<Wire<pb::TaskOverride>>,
     tags: Vec<Tag>,
-    /// What is only echoed, when there is anything.
+    /// Request fields that are only echoed in responses. `None` if there are no such fields.
     spec: Option<Wire<pb::Task>>,
     traceparent: Option<Arc<str>>,
-    /// The rules, when there are any.
+    /// The placement rules to store with each task. `None` if there are no rules.
     kept_rules: Option<Arc<PlacementRules>>,
     network: Option<Arc<Membership>>,
     /// The `configuredAtLaunch` volume that outlives the task as a persistent volume.
@@ -159,7 +159,7 @@ impl Call<'_> {
     }
 }
 
-/// Overrides change the size of the task as well.
+/// Checks that the task's CPU and memory are still a valid Fargate size after overrides.
 fn check_size(facts: &Facts) -> Result<(), ApiError> {
     let size = facts.task_cpu_units.zip(facts.task_memory_mib);
     if size.is_some_and(|(cpu_units, memory_mib)| is_fargate_size(cpu_units, memory_mib)) {
@@ -171,17 +171,17 @@ fn check_size(facts: &Facts) -> Result<(), ApiError> {
 // === impl Template ===
 
 impl Template<'_> {
-    /// The provider of each task in turn.
+    /// Returns a `Division`, which chooses the capacity provider for each successive task.
     pub(super) fn division(&self) -> Division<'_> {
         Division::new(&self.providers, [])
     }
 
-    /// The rules for a task that must run on the instances of the provider `pool`.
+    /// Returns the placement rules for a task that must run on the instances of the capacity provider `pool`.
     pub(super) fn rules_in(&self, pool: Option<&str>) -> Cow<'_, PlacementRules> {
         confined(Cow::Borrowed(&self.rules), pool)
     }
 
-    /// A task of a provider, on no instance yet.
+    /// Builds a task that is assigned to a capacity provider, but not yet to an instance.
     pub(super) fn unplaced(&self, id: TaskId, provider: Option<&str>, view: &State) -> Task {
         let mut task = self.task(id, InstanceId::NOWHERE, None);
         assign(view, &mut task, provider);

@@ -1,10 +1,12 @@
-//! Ids of tasks that a client token makes repeatable.
+//! Derives task ids from RunTask's client token, to make the call idempotent.
 //!
-//! With a token, the upper half of a task's id follows from the cluster, the token and the place of the task in the call,
-//! and the lower from the parameters. Tasks of one call have nothing in common in the beginnings of their ids, by which
-//! people and the names of containers tell them apart. So the tasks themselves remember the call: a repeated one finds them, one
-//! with other parameters finds that they differ, and two that race propose the same ids, of which `apply` takes each
-//! once. A token is remembered for as long as one of its tasks can be described.
+//! The upper half of a task's id is a hash of the cluster, the token and the task's index in the call. The lower half
+//! is a hash of the request parameters. The ids of one call therefore have different prefixes, which users and
+//! container names rely on to distinguish tasks.
+//!
+//! The tasks themselves are the record of the call. A retry finds them, a call with other parameters detects the
+//! mismatch, and two concurrent calls propose the same ids, each of which `apply` accepts once. A token is remembered
+//! for as long as one of its tasks can be described.
 
 use prost::Message;
 
@@ -16,22 +18,22 @@ use crate::core::id::{ClusterName, Ids, TaskId};
 use crate::ecs::limits::TASKS_PER_RUN;
 use crate::state::{Installation, State};
 
-/// Source: ECS API, `RunTask.clientToken`.
+/// The maximum length of a client token. Source: ECS API, `RunTask.clientToken`.
 const TOKEN_LENGTH: usize = 64;
 
-/// A call that can be repeated.
+/// The identity of an idempotent RunTask call, from which its task ids are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Call {
-    /// Of the cluster, its region and the token.
+    /// A hash of the cluster, its region and the client token.
     token: u128,
-    /// The lower half of all ids.
+    /// A hash of the request parameters, which is the lower half of every task id of the call.
     parameters: u128,
 }
 
 // === impl Call ===
 
 impl Call {
-    /// The call of this request, if it has a token.
+    /// Returns the identity of a RunTask request, or `None` if it has no client token.
     pub(super) fn of(
         request: &pb::RunTaskRequest,
         cluster: &ClusterName,
@@ -47,25 +49,27 @@ impl Call {
             )));
         }
         let region = view.region().map(|region| format!("\0{region}")).unwrap_or_default();
-        // Other regions never included the id. A retry must get the same tasks across an upgrade.
+        // Only the default region's hash includes the installation's id. The hash must stay stable, so that a retry
+        // finds the same tasks across an upgrade.
         let id = if view.region().is_none() { installation.cluster_id() } else { "" };
         let name = format!("{id}\0{cluster}\0{token}{region}");
         let parameters = spread(fnv128(&request.encode_to_vec())) >> 64;
         Ok(Some(Self { token: fnv128(name.as_bytes()), parameters }))
     }
 
-    /// The id of the task at this place in the call.
+    /// Returns the id of the task at index `place` in the call.
     pub(super) fn id(self, place: usize) -> TaskId {
         TaskId::new(self.upper(place) | self.parameters)
     }
 
-    /// The upper half of the id of the task at this place, whatever the parameters.
+    /// Returns the upper half of the id of the task at index `place`. It does not depend on the request parameters.
     fn upper(self, place: usize) -> u128 {
         let place = u128::try_from(place).unwrap_or(u128::MAX);
         spread(self.token.wrapping_add(place)) << 64
     }
 
-    /// The tasks that this call has started already; a conflict when the token came with other parameters.
+    /// Returns the tasks that this call has already started, or a conflict error if the token was used with other
+    /// parameters.
     pub(super) fn started(self, view: &State, cluster: &ClusterName) -> Result<Vec<TaskId>, ApiError> {
         let of_place = |place: usize| {
             let first = self.upper(place);
@@ -84,7 +88,7 @@ impl Call {
     }
 }
 
-/// A hash whose bits all depend on all of the input.
+/// Mixes a hash so that every output bit depends on every input bit.
 fn spread(hash: u128) -> u128 {
     Ids::from_seed(hash).number()
 }

@@ -1,4 +1,4 @@
-//! What holds of each container of a task definition by itself, and the defaults that ECS echoes.
+//! Validates each container of a task definition individually, and fills in the defaults that ECS echoes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +10,16 @@ use crate::core::error::ApiError;
 use crate::ecs::task_definition::is_secret_file;
 use crate::ecs::view::name::is_name;
 
-/// Source: ECS quotas; still 10 in August 2026.
+/// The maximum number of containers in a task definition. Source: ECS quotas; still 10 in August 2026.
 const CONTAINERS: usize = 10;
 const IMAGE_LENGTH: usize = 255;
 const PATH_LENGTH: usize = 4_095;
 const ENVIRONMENT_FILES: usize = 10;
 const IGNORED_EXIT_CODES: usize = 50;
-/// Begins the labels by which agents know what is theirs on a host.
+/// The reserved prefix of the Docker labels by which an agent identifies its own containers and volumes.
 const AGENTS_LABELS: &str = "berth.";
 
-/// Checks the list as a whole and each container, and fills in defaults.
+/// Validates the container list and each container in it, and fills in defaults.
 pub(super) fn normalize(
     definition: &mut pb::TaskDefinition,
     task_memory_mib: Option<u32>,
@@ -75,8 +75,8 @@ fn check_name_and_image(container: &pb::ContainerDefinition) -> Result<(), ApiEr
     if is_image(container.image()) { Ok(()) } else { characters("image") }
 }
 
-/// `repository[:tag]` or `repository[:tag]@sha256:<64 hexadecimal digits>`. Source: ECS API,
-/// `ContainerDefinition.image`.
+/// Returns whether `image` has the form `repository[:tag]` or `repository[:tag]@sha256:<64 hexadecimal digits>`.
+/// Source: ECS API, `ContainerDefinition.image`.
 fn is_image(image: &str) -> bool {
     let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_:./#".contains(&byte);
@@ -153,7 +153,8 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
     Ok(())
 }
 
-/// Absolute, and without detours.
+/// Returns whether `path` is an absolute file path within the length limit, without empty, `.` or `..` components,
+/// colons or NUL characters.
 pub(super) fn is_path_of_a_file(path: &str) -> bool {
     let parts = path.strip_prefix('/').unwrap_or_default().split('/');
     path.len() <= PATH_LENGTH
@@ -161,7 +162,7 @@ pub(super) fn is_path_of_a_file(path: &str) -> bool {
         && !path.contains([':', '\0'])
 }
 
-/// Also holds for the labels of volumes.
+/// Rejects container or volume labels that are reserved for the agent.
 pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiError> {
     match labels.keys().find(|label| {
         label.starts_with(AGENTS_LABELS) && !crate::volume::validate::definition::is_label(label)
@@ -174,7 +175,7 @@ pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiE
     }
 }
 
-/// Also holds for the files of an override.
+/// Validates the environment files of a container definition or a container override.
 pub(crate) fn check_environment_files(files: &[pb::EnvironmentFile]) -> Result<(), ApiError> {
     if files.len() > ENVIRONMENT_FILES {
         let message =

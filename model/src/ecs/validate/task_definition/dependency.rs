@@ -1,4 +1,4 @@
-//! What the containers of a task definition say of each other: `dependsOn`, `links` and `volumesFrom`.
+//! Validates references between the containers of a task definition: `dependsOn`, `links` and `volumesFrom`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::core::error::ApiError;
 /// Containers by name.
 type ByName<'a> = BTreeMap<&'a str, &'a pb::ContainerDefinition>;
 
-/// Names of what a container points at, by its own name.
+/// A map from each container's name to the names of the containers that it refers to.
 type Edges<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 pub(super) fn check(containers: &[pb::ContainerDefinition]) -> Result<(), ApiError> {
@@ -39,7 +39,7 @@ pub(super) fn check(containers: &[pb::ContainerDefinition]) -> Result<(), ApiErr
 
 fn check_dependency(dependency: &pb::ContainerDependency, by_name: &ByName<'_>) -> Result<(), ApiError> {
     let name = dependency.container_name();
-    // The stray plus sign is ECS's own.
+    // The stray plus sign is copied from ECS's error message.
     let target = by_name.get(name).ok_or_else(|| {
         ApiError::client(format!("Cannot depend on container + '{name}' because it does not exist"))
     })?;
@@ -63,7 +63,7 @@ fn check_dependency(dependency: &pb::ContainerDependency, by_name: &ByName<'_>) 
     }
 }
 
-/// The container that `name` or `name:alias` links to.
+/// Returns the name of the container that a link, `name` or `name:alias`, refers to.
 fn linked<'a>(link: &'a str, by_name: &ByName<'_>) -> Result<&'a str, ApiError> {
     let name = link.split_once(':').map_or(link, |(name, _)| name);
     if by_name.contains_key(name) {
@@ -81,7 +81,8 @@ fn check_source(name: &str, by_name: &ByName<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// Takes away, again and again, whoever points at nobody that is left; what cannot be taken away is on a cycle.
+/// Returns whether the graph has a cycle. Repeatedly removes the nodes that have no edge to a remaining node. If some
+/// nodes cannot be removed, there is a cycle.
 fn has_cycle(edges: &Edges<'_>) -> bool {
     let mut left = edges.clone();
     loop {

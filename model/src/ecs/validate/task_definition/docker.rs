@@ -9,9 +9,10 @@ use super::container::is_path_of_a_file;
 use super::invalid_setting;
 use crate::core::error::ApiError;
 
-/// Secrets behind the files of one container. At 64 KiB each, they fit into one gRPC message to the agent.
+/// The maximum number of secrets that one container's files may refer to. At 64 KiB each, they fit into one gRPC
+/// message to the agent.
 const FILE_SECRETS: usize = 48;
-/// Linux's HOST_NAME_MAX.
+/// The maximum length of a host name: Linux's `HOST_NAME_MAX`.
 const HOSTNAME_LENGTH: usize = 64;
 
 pub(super) fn check(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
@@ -88,7 +89,8 @@ fn check_mounts(container: &pb::ContainerDefinition, options: &pb::DockerOptions
     Ok(())
 }
 
-/// These end up in /etc/hosts and /etc/resolv.conf, where white space would start another entry.
+/// Validates host names and DNS settings. They are written to /etc/hosts and /etc/resolv.conf, where white space would
+/// start another entry.
 fn check_names(names: &pb::DockerNames) -> Result<(), String> {
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     let is_address = |text: &str| text.parse::<IpAddr>().is_ok();

@@ -1,4 +1,5 @@
-//! Every enum member of a task definition has a value that the schema knows. Checked once, before any rule reads one.
+//! Checks that every enum field of a task definition has a value defined in the schema. This runs once, before any
+//! other check reads those fields.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -61,7 +62,7 @@ fn check_container(container: &pb::ContainerDefinition) -> Result<(), ApiError> 
         member::<pb::ResourceType>("resourceRequirements.type", requirement.r#type)?;
     }
     for device in container.linux_parameters.iter().flat_map(|parameters| &parameters.devices) {
-        // ECS reads these itself, and says so with another error.
+        // For invalid device permissions, ECS returns ClientException rather than InvalidParameterException.
         members::<pb::DeviceCgroupPermission>("devices.permissions", &device.permissions)
             .map_err(|error| ApiError::client(error.message))?;
     }

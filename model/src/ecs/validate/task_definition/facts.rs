@@ -1,8 +1,8 @@
-//! What planners and clients are told of a task definition: its facts, the attributes it requires and the launch types
-//! it is compatible with.
+//! Computes the derived data of a task definition: its `Facts` for planners, the instance attributes that it requires,
+//! and its compatible launch types.
 //!
-//! The attributes are those that ECS computes for the same definition; `tests/fixtures/task-definitions` holds what ECS
-//! answered for a dozen of them.
+//! The attributes match those that ECS computes for the same definition. `tests/fixtures/task-definitions` holds ECS's
+//! responses for a dozen definitions.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const AGENT: &str = "com.amazonaws.ecs.capability.";
 const CAPABILITY: &str = "ecs.capability.";
 const MIB_PER_GIB: u32 = 1_024;
 
-/// The facts of a definition that was checked and has its defaults.
+/// Computes the `Facts` of a task definition that has been validated and has its defaults filled in.
 pub(super) fn compute(
     definition: &pb::TaskDefinition,
     cpu_units: Option<u32>,
@@ -48,7 +48,8 @@ fn disk_mib(definition: &pb::TaskDefinition) -> u32 {
     u32::try_from(gib).unwrap_or(0).saturating_mul(MIB_PER_GIB)
 }
 
-/// As instances have it in their attributes. A definition that says nothing runs anywhere.
+/// Returns the required CPU architecture, spelled as in instance attributes. `None` means that the task can run on any
+/// architecture.
 fn cpu_architecture(definition: &pb::TaskDefinition) -> Option<String> {
     match definition.runtime_platform?.cpu_architecture() {
         pb::CpuArchitecture::X8664 => Some("x86_64".to_owned()),
@@ -57,7 +58,8 @@ fn cpu_architecture(definition: &pb::TaskDefinition) -> Option<String> {
     }
 }
 
-/// GPUs that are asked for by number; what else there is to ask for is refused when it is to be launched.
+/// Returns the number of GPUs that a container requires. Other kinds of resource requirement are ignored here and
+/// rejected at launch.
 fn gpus(container: &pb::ContainerDefinition) -> u32 {
     let of_gpus = |one: &&pb::ResourceRequirement| one.r#type() == pb::ResourceType::Gpu;
     let requirements = container.resource_requirements.iter().filter(of_gpus);
@@ -78,7 +80,8 @@ fn container_facts(mode: pb::NetworkMode, container: &pb::ContainerDefinition) -
     }
 }
 
-/// Ports of the host that are asked for by number. A task with an interface of its own takes none.
+/// Returns the fixed host ports that a container requires. In the network modes `awsvpc` and `none`, it uses no host
+/// ports.
 fn static_ports(
     mode: pb::NetworkMode,
     container: &pb::ContainerDefinition,
@@ -94,7 +97,7 @@ fn static_ports(
         .collect()
 }
 
-/// Launch types that could run this, in the order in which ECS lists them.
+/// Returns the launch types that can run the task definition, in the order in which ECS lists them.
 pub(super) fn compatibilities(definition: &pb::TaskDefinition, view: &crate::state::State) -> Vec<i32> {
     let mode = definition.network_mode();
     let own_network = mode == pb::NetworkMode::Awsvpc;
@@ -108,13 +111,13 @@ pub(super) fn compatibilities(definition: &pb::TaskDefinition, view: &crate::sta
     rows.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| name.into()).collect()
 }
 
-/// Whether an image is in a private ECR repository, which takes a token to pull from.
+/// Returns whether an image is in a private ECR repository, which requires a token to pull from.
 pub(super) fn is_ecr_image(image: &str) -> bool {
     let registry = image.split('/').next().unwrap_or_default();
     registry.contains(".dkr.ecr") && registry.contains(".amazonaws.com")
 }
 
-/// Names of the attributes that an instance must have, sorted.
+/// Returns the sorted names of the attributes that an instance must have to run the task definition.
 fn required_attributes(definition: &pb::TaskDefinition) -> Vec<String> {
     let mut required = Required::default();
     required.of_task(definition);
@@ -139,7 +142,7 @@ impl Required {
         self.0.insert(format!("{AGENT}{name}"));
     }
 
-    /// Version of the container engine's API that a member came with.
+    /// Requires Docker API version `1.<minor>`, the version that introduced a feature which the definition uses.
     fn engine(&mut self, minor: u8) {
         self.agent(&format!("docker-remote-api.1.{minor}"));
     }
@@ -290,7 +293,8 @@ impl Required {
     }
 }
 
-/// Secrets Manager ARNs name the service; everything else is a parameter of the Systems Manager.
+/// Returns a secret's store as capability attributes name it: `asm` for a Secrets Manager ARN, otherwise `ssm` for a
+/// Systems Manager parameter.
 fn store(secret: &pb::Secret) -> &'static str {
     if secret.value_from().split(':').nth(2) == Some("secretsmanager") { "asm" } else { "ssm" }
 }

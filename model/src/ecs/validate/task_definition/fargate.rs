@@ -1,4 +1,5 @@
-//! What Fargate does not take. Asked when a definition requires FARGATE, and to say whether one that does not could.
+//! Fargate's restrictions on task definitions. They are enforced when a definition requires FARGATE, and also determine
+//! whether its `compatibilities` include FARGATE.
 
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
@@ -9,7 +10,7 @@ use crate::core::error::ApiError;
 use crate::ecr;
 use crate::state::State;
 
-/// Refuses a definition that could not run on Fargate, with what ECS says about it.
+/// Rejects a task definition that cannot run on Fargate, with ECS's error messages.
 pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(), ApiError> {
     if definition.network_mode() != pb::NetworkMode::Awsvpc {
         return Err(ApiError::client("Fargate only supports network mode ‘awsvpc’."));
@@ -95,7 +96,7 @@ fn check_container(
         check_parameters(parameters)?;
     }
     check_log(definition, container)?;
-    // Hosts pull from the built-in registry with their own credentials.
+    // Images in the built-in registry need no execution role, because hosts pull them with their own credentials.
     let image = container.image();
     if is_ecr_image(image)
         && ecr::view::resolve(image, view).is_none()

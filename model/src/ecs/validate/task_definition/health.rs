@@ -1,4 +1,4 @@
-//! Health checks of containers: ranges, and the defaults that ECS echoes.
+//! Validates container health checks, and fills in the defaults that ECS echoes.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,8 @@ use berth_proto::ecs::v1 as pb;
 use super::invalid_setting;
 use crate::core::error::ApiError;
 
-/// A member in its range, in seconds or in tries, and what stands in for it. Source: ECS API, `HealthCheck`.
+/// The allowed range and default of a numeric health check field, in seconds or attempts. Source: ECS API,
+/// `HealthCheck`.
 struct Member {
     name: &'static str,
     range: RangeInclusive<i32>,
@@ -17,7 +18,7 @@ struct Member {
 const INTERVAL: Member = Member { name: "interval", range: 5..=300, default: Some(30) };
 const TIMEOUT: Member = Member { name: "timeout", range: 2..=60, default: Some(5) };
 const RETRIES: Member = Member { name: "retries", range: 1..=10, default: Some(3) };
-/// Off unless it is given.
+/// The start period has no default: it is off unless set.
 const START_PERIOD: Member = Member { name: "startPeriod", range: 0..=300, default: None };
 
 pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), ApiError> {

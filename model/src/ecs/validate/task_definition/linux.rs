@@ -1,4 +1,4 @@
-//! What a container asks of the kernel: Linux parameters, limits, sysctls, devices.
+//! Validates a container's kernel settings: Linux parameters, ulimits, sysctls and devices.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use berth_proto::ecs::v1 as pb;
 use super::invalid_setting;
 use crate::core::error::ApiError;
 
-/// Source: ECS API, `KernelCapabilities`.
+/// The allowed Linux capabilities. Source: ECS API, `KernelCapabilities`.
 const CAPABILITIES: [&str; 38] = [
     "ALL",
     "AUDIT_CONTROL",
@@ -49,7 +49,7 @@ const CAPABILITIES: [&str; 38] = [
     "SYSLOG",
     "WAKE_ALARM",
 ];
-/// Source: ECS API, `Tmpfs.mountOptions`.
+/// The allowed tmpfs mount options. Source: ECS API, `Tmpfs.mountOptions`.
 const MOUNT_OPTIONS: [&str; 39] = [
     "defaults",
     "ro",
@@ -153,7 +153,7 @@ fn check_parameters(name: &str, parameters: &pb::LinuxParameters) -> Result<(), 
     Ok(())
 }
 
-/// Of the kernel's names without their `CAP_`.
+/// Rejects unknown Linux capabilities. The names are the kernel's, without the `CAP_` prefix.
 fn check_capabilities(member: &str, names: &[String]) -> Result<(), ApiError> {
     let is_known = |name: &&String| CAPABILITIES.iter().any(|known| known.eq_ignore_ascii_case(name));
     let unknown: Vec<&str> = names.iter().filter(|name| !is_known(name)).map(String::as_str).collect();
@@ -163,7 +163,7 @@ fn check_capabilities(member: &str, names: &[String]) -> Result<(), ApiError> {
     Err(ApiError::client(format!("Unrecognized Linux capabilities in {member}: [{}]", unknown.join(", "))))
 }
 
-/// A limit of -1 is none.
+/// Validates a container's ulimits. A limit of -1 means unlimited.
 fn check_ulimits(container: &str, ulimits: &[pb::Ulimit]) -> Result<(), ApiError> {
     let mut names = BTreeSet::new();
     for limit in ulimits {
@@ -208,7 +208,8 @@ fn check_requirement(name: &str, requirement: &pb::ResourceRequirement) -> Resul
     }
 }
 
-/// What the modes of a task do not go together with. Source: ECS API, `SystemControl` and `RegisterTaskDefinition`.
+/// Rejects sysctls for a network or IPC namespace that the task shares with the host. Source: ECS API, `SystemControl`
+/// and `RegisterTaskDefinition`.
 pub(super) fn check_namespaces(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let host_network = definition.network_mode() == pb::NetworkMode::Host;
     let host_ipc = definition.ipc_mode() == pb::IpcMode::Host;

@@ -1,4 +1,4 @@
-//! Where the containers of a task definition log to.
+//! Validates the log and FireLens configurations of a task definition's containers.
 
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;

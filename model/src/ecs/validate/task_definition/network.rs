@@ -1,4 +1,5 @@
-//! Networks of a task definition: what each mode allows, port mappings, and the defaults of both.
+//! Validates a task definition's network settings and port mappings against its network mode, and fills in their
+//! defaults.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +10,11 @@ use super::invalid_setting;
 use crate::core::error::ApiError;
 use crate::core::port_range::PortRange;
 
-/// Port ranges of one container. Source: ECS API, `PortMapping.containerPortRange`.
+/// The maximum number of port ranges in one container. Source: ECS API, `PortMapping.containerPortRange`.
 const RANGES_PER_CONTAINER: usize = 100;
 const PORT_NAME_LENGTH: usize = 64;
 
-/// Checks the containers against the network mode, and fills in what ECS fills in.
+/// Checks the containers against the network mode, and fills in ECS's defaults for their port mappings.
 pub(super) fn normalize(definition: &mut pb::TaskDefinition) -> Result<(), ApiError> {
     let mode = definition.network_mode();
     let mut taken = Taken::default();
@@ -39,7 +40,7 @@ pub(super) fn normalize(definition: &mut pb::TaskDefinition) -> Result<(), ApiEr
     Ok(())
 }
 
-/// What a mode does not allow of a container.
+/// Rejects container settings that the network mode does not allow.
 fn check_mode(mode: pb::NetworkMode, container: &pb::ContainerDefinition) -> Result<(), ApiError> {
     let refuse = |what: &str| {
         Err(ApiError::client(format!("{what} supported on container when networkMode={}.", mode.aws_name())))
@@ -92,7 +93,8 @@ fn normalize_port(
     if !(0..=65_535).contains(&host_port) {
         return Err(invalid_setting(container, "The host port must be between 0 and 65535."));
     }
-    // A host port of 0 asks for one to be chosen; where it cannot be, it is the container's.
+    // Host port 0 requests a dynamic port. The `host` and `awsvpc` modes have no dynamic ports, so they use the
+    // container port.
     if fixed && host_port == 0 {
         mapping.host_port = Some(container_port);
     } else if fixed && host_port != container_port {
@@ -143,13 +145,14 @@ fn check_name(mapping: &pb::PortMapping, container: &str) -> Result<(), ApiError
     Err(invalid_setting(container, format!("The port mapping name '{name}' must have {rule}.")))
 }
 
-/// What the port mappings before this one hold, over the whole task.
+/// The names and ports that the task's earlier port mappings already use, across all its containers.
 #[derive(Default)]
 struct Taken {
     names: BTreeSet<String>,
-    /// UDP or not, and port. On the host in bridge mode, in the shared namespace of the task in others.
+    /// The ports in use, as `(is_udp, port)`. They are host ports in bridge mode, and ports of the task's shared
+    /// network namespace in other modes.
     ports: BTreeSet<(bool, u16)>,
-    /// Container ports of ranges, UDP or not.
+    /// The container port ranges in use, as `(is_udp, range)`.
     ranges: Vec<(bool, PortRange)>,
 }
 

@@ -1,30 +1,30 @@
-//! `cpu` and `memory` of a task as a whole: how they are spelled, and which pairs Fargate has.
+//! Parses task-level `cpu` and `memory`, and defines the combinations that Fargate supports.
 
 use crate::core::error::ApiError;
 
-/// CPU units that the EC2 launch type takes. Source: ECS API, `RegisterTaskDefinition.cpu`.
+/// The task-level CPU units that the EC2 launch type accepts. Source: ECS API, `RegisterTaskDefinition.cpu`.
 const CPU_UNITS: std::ops::RangeInclusive<u32> = 128..=196_608;
-/// Below this the container engine does not start a process. Source: ECS API, `ContainerDefinition.memory`.
+/// The minimum memory limit with which Docker starts a container. Source: ECS API, `ContainerDefinition.memory`.
 pub(crate) const MEMORY_MIB_MIN: u32 = 6;
 const WHERE_TO_READ: &str =
     "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
 
-/// Units of `1024`, `1 vCPU` or `.5vcpu`.
+/// Parses a task's `cpu`, such as `1024`, `1 vCPU` or `.5vcpu`, into CPU units.
 pub fn cpu_units(text: &str) -> Result<u32, ApiError> {
     quantity(text, "vcpu")
         .filter(|units| CPU_UNITS.contains(units))
         .ok_or_else(|| ApiError::client(format!("Invalid 'cpu' setting for task. {WHERE_TO_READ}")))
 }
 
-/// MiB of `1024`, `1 GB` or `0.5gb`.
+/// Parses a task's `memory`, such as `1024`, `1 GB` or `0.5gb`, into MiB.
 pub fn memory_mib(text: &str) -> Result<u32, ApiError> {
     quantity(text, "gb")
         .filter(|mib| *mib >= MEMORY_MIB_MIN)
         .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {WHERE_TO_READ}")))
 }
 
-/// Whether Fargate has tasks of this size. Source: the sizes that RegisterTaskDefinition takes; eight and sixteen
-/// vCPUs go in steps of 4 and 8 GiB.
+/// Returns whether Fargate supports this combination of CPU and memory. With 8 and 16 vCPUs, memory goes in steps of 4
+/// and 8 GiB respectively. Source: the sizes that RegisterTaskDefinition accepts.
 pub(crate) fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
     let steps = |from: u32, to: u32, step: u32| {
         (from..=to).contains(&memory_mib) && (memory_mib - from).is_multiple_of(step)
@@ -41,8 +41,8 @@ pub(crate) fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
     }
 }
 
-/// A whole number as it is, or a decimal number of `unit`s of 1024 each. Decimals are read digit by digit: floating
-/// point would make the result a matter of rounding.
+/// Parses a plain integer, or a decimal number with the suffix `unit`, which multiplies it by 1024. Uses integer
+/// arithmetic to avoid floating-point rounding errors.
 fn quantity(text: &str, unit: &str) -> Option<u32> {
     let text = text.trim().to_ascii_lowercase();
     let Some(number) = text.strip_suffix(unit) else {

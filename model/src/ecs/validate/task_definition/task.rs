@@ -1,11 +1,12 @@
-//! What holds of a task definition as a whole: sizes, launch types, placement constraints, proxy, storage.
+//! Validates the task-level settings of a task definition: sizes, launch types, placement constraints, proxy and
+//! storage.
 
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
 use crate::ecs::placement::parse;
 
-/// GiB of storage that Fargate has for a task. Source: ECS API, `EphemeralStorage`.
+/// The ephemeral storage sizes that Fargate allows for a task. Source: ECS API, `EphemeralStorage`.
 const STORAGE_GIB: std::ops::RangeInclusive<i32> = 21..=200;
 
 pub(super) fn check(definition: &pb::TaskDefinition, cpu_units: Option<u32>) -> Result<(), ApiError> {

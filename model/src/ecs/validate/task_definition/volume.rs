@@ -1,4 +1,4 @@
-//! Volumes of a task definition and who mounts them.
+//! Validates the volumes of a task definition and its containers' mount points.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ fn check_mount(mount: &pb::MountPoint, volumes: &BTreeSet<&str>) -> Result<(), A
     Ok(())
 }
 
-/// Of the volumes whose kind is said only at launch there is at most one, and somebody mounts it.
+/// Checks that at most one volume has `configuredAtLaunch`, and that a container mounts it.
 fn check_launch_volumes(definition: &pb::TaskDefinition, mounted: &BTreeSet<&str>) -> Result<(), ApiError> {
     let names: Vec<&str> = definition
         .volumes

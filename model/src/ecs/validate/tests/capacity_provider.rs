@@ -1,4 +1,4 @@
-//! Capacity providers, their groups, and the requests that use them.
+//! Tests capacity providers, their Auto Scaling groups, and the requests that use them.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ fn decide_run(world: &mut World, request: Json) -> Result<task::Start, ApiError>
     task::run(&message(&with(&json!({"taskDefinition": "web"}), request)), &world.state, &mut admission)
 }
 
-/// The tasks, and the reasons of the failures.
+/// Calls RunTask and applies its command. Returns the tasks and the failure reasons.
 fn run(world: &mut World, request: Json) -> (Vec<Task>, Vec<String>) {
     let start = decide_run(world, request).expect("it is accepted");
     start.command.into_iter().for_each(|command| drop(world.apply(command)));
@@ -136,7 +136,8 @@ fn update_service(world: &mut World, request: Json) -> Result<pb::Service, ApiEr
     Ok(world.state.service(&key).expect("it exists").spec.to_owned_message())
 }
 
-/// The definition `web`, the provider `pool` with a group and managed scaling, and `hand` with neither.
+/// Returns a world with the task definition `web` and two capacity providers: `pool`, which has an Auto Scaling group
+/// and managed scaling, and `hand`, which has neither.
 fn provided() -> World {
     let mut world = World::new();
     world.web();

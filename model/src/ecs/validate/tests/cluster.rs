@@ -1,4 +1,4 @@
-//! Clusters, rule by rule.
+//! Tests each validation rule of cluster requests.
 
 use serde_json::{Value as Json, json};
 

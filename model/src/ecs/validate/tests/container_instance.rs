@@ -1,4 +1,4 @@
-//! Container instances and their attributes, rule by rule.
+//! Tests of the validation rules for container instances and their attributes.
 
 use berth_proto::agent::v1 as agent;
 use berth_proto::ecs::v1 as pb;
@@ -127,7 +127,8 @@ fn only_an_instance_with_addresses_to_give_says_that_it_can() {
     }
     assert_eq!(place(&hello, &world), Some(given), "it keeps its block");
 
-    // Where everything is encrypted, one without a key reaches nobody; the addresses that its tasks have stay theirs.
+    // With an encrypted task network, an instance without a valid public key cannot reach other hosts, so it loses the
+    // `TASK_ENI` attribute. It keeps its address block, which its tasks still use.
     let addressing = Addressing { encrypted: true, ..addressing };
     let keyed = agent::Hello { public_key: PublicKey::new([7; 32]).to_string(), ..hello.clone() };
     let odd = agent::Hello { public_key: "none".into(), ..hello.clone() };

@@ -1,4 +1,4 @@
-//! Express services.
+//! Tests of request validation for ECS Express services.
 
 use berth_proto::ecs::v1 as pb;
 use serde_json::{Value as Json, json};

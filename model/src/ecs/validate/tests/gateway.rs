@@ -1,4 +1,4 @@
-//! Gateways, and the services that go through them.
+//! Tests of request validation for gateways, and for the services that connect to them.
 
 use berth_proto::admin::v1::DescribeNamesRequest;
 use berth_proto::agent::v1::Name;
@@ -17,7 +17,7 @@ use crate::servicediscovery::view::dns::Names;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
-/// A cluster with a web server that can be reached at two ports.
+/// Returns a test world with the task definition `web`, which maps one TCP port and one UDP port.
 fn shop() -> World {
     let mut world = World::new();
     register(&mut world, 8080);
@@ -71,7 +71,8 @@ fn update(world: &mut World, changes: Json) {
     world.apply(command);
 }
 
-/// What the planner does once nothing is left of a deleted service, or of the deployments that were replaced.
+/// Applies the command that the planner proposes once a deleted service, or its replaced deployments, have no tasks
+/// left.
 fn finish(world: &mut World, key: &ServiceKey) {
     let service = world.state.service(key).expect("a service");
     let ended = service.deployments.iter().skip(1).map(|deployment| deployment.id).collect();

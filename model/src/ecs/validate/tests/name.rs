@@ -1,4 +1,4 @@
-//! References: short names, ids, and ARNs in both formats.
+//! Tests of parsing resource references: short names, ids, and ARNs in both the old and the new format.
 
 use crate::core::id::ClusterName;
 use crate::ecs::view::name;

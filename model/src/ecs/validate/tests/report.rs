@@ -1,4 +1,4 @@
-//! Reports of agents.
+//! Tests of parsing the task reports that agents send.
 
 use berth_proto::agent::v1 as agent;
 use berth_proto::ecs::v1 as pb;

@@ -1,4 +1,4 @@
-//! CreateService, UpdateService, DeleteService and the rest, rule by rule.
+//! Tests of the validation rules for CreateService, UpdateService, DeleteService and the other service operations.
 
 use serde_json::{Value as Json, json};
 
@@ -36,7 +36,7 @@ fn try_update(world: &mut World, request: &Json) -> Result<ServiceUpdate, ApiErr
     }
 }
 
-/// A world with the service `web` in it.
+/// Returns a test world that contains the service `web`.
 fn served() -> World {
     let mut world = World::new();
     world.web();

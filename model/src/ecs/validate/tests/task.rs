@@ -1,4 +1,4 @@
-//! RunTask, StartTask, StopTask and the rest, rule by rule.
+//! Tests of the validation rules for RunTask, StartTask, StopTask and the other task operations.
 
 use serde_json::{Value as Json, json};
 
@@ -19,7 +19,7 @@ fn run(world: &mut World, request: &Json) -> Result<Start, ApiError> {
     task::run(&message(&request), &world.state, &mut admission)
 }
 
-/// A world with one instance and the definition `web`.
+/// Returns a test world with one container instance and the task definition `web`.
 fn furnished() -> World {
     let mut world = World::new();
     world.instance("default");

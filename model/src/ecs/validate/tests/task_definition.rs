@@ -1,4 +1,4 @@
-//! RegisterTaskDefinition and the rest, rule by rule.
+//! Tests of the validation rules for RegisterTaskDefinition and the other task definition operations.
 
 use serde_json::{Value as Json, json};
 
@@ -12,7 +12,7 @@ mod docker;
 mod fargate;
 mod network;
 
-/// One container that registers, in a definition for EC2.
+/// Returns a valid task definition for the EC2 launch type, with one container.
 fn ec2() -> Json {
     json!({"family": "web", "containerDefinitions": [{"name": "web", "image": "nginx", "memory": 100}]})
 }
@@ -28,14 +28,15 @@ fn fargate() -> Json {
     })
 }
 
-/// The definition for EC2 with these members of its container changed.
+/// Returns the task definition of [`ec2`] with `changes` merged into its container.
 fn container(changes: Json) -> Json {
     let mut definition = ec2();
     definition["containerDefinitions"][0] = with(&definition["containerDefinitions"][0], changes);
     definition
 }
 
-/// A definition for EC2 with these containers, each with the members it does not have from the first one.
+/// Returns an EC2 task definition with one container for each item of `changes`. Fields that an item omits come from
+/// the container of [`ec2`].
 fn containers(changes: Vec<Json>) -> Json {
     let base = ec2()["containerDefinitions"][0].clone();
     let containers: Vec<Json> = changes.into_iter().map(|change| with(&base, change)).collect();

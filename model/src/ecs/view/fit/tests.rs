@@ -1,4 +1,5 @@
-//! Every condition, for an instance that fails it alone, and `apply`'s last word on it.
+//! Tests each placement condition with an instance that fails only that one, and that `apply` checks the conditions
+//! again.
 
 use super::{Conditions, Situation};
 use crate::command::{Command, Outcome};

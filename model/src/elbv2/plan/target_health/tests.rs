@@ -1,4 +1,4 @@
-//! Deployments with proxies that are wrong, slow or old.
+//! Tests of the target health planner, with proxies that report wrong results, respond slowly or run an older version.
 
 use TargetHealth::{Draining, Healthy, Initial, Unhealthy, Unspecified};
 
@@ -9,7 +9,7 @@ use crate::elbv2::plan::votes::Proxy;
 use crate::elbv2::view::routes::tests::Shop;
 use crate::fixture::START;
 
-/// One task behind a load balancer, and proxies that are named by numbers.
+/// A test fixture with one task behind a load balancer, and proxies whose ids are numbers.
 struct Scene {
     shop: Shop,
     planner: Planner,
@@ -26,7 +26,7 @@ impl Scene {
         scene
     }
 
-    /// A proxy with the current table reports the task.
+    /// Records a health report on the task from the proxy `id`, whose routing table is up to date.
     fn hear(&mut self, id: &str, health: TargetHealth) {
         let revision = self.shop.world.state.revision();
         self.hear_from(id, Proxy { host: format!("h{id}"), revision, ..Proxy::default() }, health);
@@ -65,7 +65,7 @@ impl Scene {
         self.shop.world.state.elb().health("web").expect("assigned").checkers.clone()
     }
 
-    /// The task is healthy, and then it is to stop.
+    /// Returns a fixture whose task became healthy and was then asked to stop.
     fn draining() -> Self {
         let mut scene = Self::new(3);
         ["0", "1", "2"].into_iter().for_each(|id| scene.hear(id, Healthy));

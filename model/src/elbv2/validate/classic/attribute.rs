@@ -1,4 +1,4 @@
-//! The attributes of a Classic Load Balancer.
+//! Validates the attributes of a Classic Load Balancer, and maps them to ELBv2 attributes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,20 +16,23 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 const DESYNC_MODE: &str = "elb.http.desyncmitigationmode";
-/// Source: ELB user guide, "Configure the idle connection timeout" and "Configure connection draining".
+/// The allowed idle timeouts and, in `DRAINING_S`, connection draining timeouts, in seconds. Source: ELB user guide,
+/// "Configure the idle connection timeout" and "Configure connection draining".
 const IDLE_TIMEOUT_S: RangeInclusive<i32> = 1..=4_000;
 const DRAINING_S: RangeInclusive<i32> = 1..=3_600;
-/// Without connection draining, a task still gets this long for its requests: proxies need a moment to learn that it stops.
+/// The deregistration delay when connection draining is disabled, in seconds. It is not 0, because proxies need a
+/// moment to learn that a task is stopping.
 const WITHOUT_DRAINING_S: i32 = 5;
-/// Characters of a bucket name or a prefix, which become parts of the names of log groups and streams.
+/// The maximum length of an access log's bucket name or prefix, which become parts of log group and log stream names.
 const LOG_NAME: usize = 256;
 
-/// DescribeLoadBalancerAttributes.
+/// Returns the result of the Classic DescribeLoadBalancerAttributes.
 pub fn describe(name: &str, view: &State) -> Result<pb::LoadBalancerAttributes, ApiError> {
     Ok(Edit::of(find(name, view)?).attributes)
 }
 
-/// ModifyLoadBalancerAttributes: all attributes afterwards. Those that the request omits stay.
+/// Validates the Classic ModifyLoadBalancerAttributes, and returns all attributes after the change. Attributes that the
+/// request omits are unchanged.
 pub fn modify(
     request: &pb::ModifyLoadBalancerAttributesRequest,
     view: &State,
@@ -70,7 +73,7 @@ pub fn modify(
     Ok((edit.attributes.clone(), edit.commit(view, admission)?))
 }
 
-/// Those of a new load balancer.
+/// Returns the attributes of a new Classic Load Balancer.
 pub(super) fn defaults() -> pb::LoadBalancerAttributes {
     let desync =
         pb::AdditionalAttribute { key: Some(DESYNC_MODE.to_owned()), value: Some("defensive".to_owned()) };
@@ -83,7 +86,8 @@ pub(super) fn defaults() -> pb::LoadBalancerAttributes {
     }
 }
 
-/// The attributes of the underlying load balancer. A classic one speaks no HTTP/2, and leaves the Host header alone.
+/// Maps Classic attributes to those of the underlying ELBv2 load balancer. A Classic Load Balancer does not support
+/// HTTP/2, and preserves the `Host` header.
 pub(super) fn of_balancer(attributes: &pb::LoadBalancerAttributes) -> BTreeMap<String, String> {
     let log = attributes.access_log.clone().unwrap_or_default();
     let all = [
@@ -97,7 +101,7 @@ pub(super) fn of_balancer(attributes: &pb::LoadBalancerAttributes) -> BTreeMap<S
     all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// The deregistration delay of its target groups.
+/// Returns the deregistration delay for a Classic Load Balancer's target groups, in seconds.
 pub(super) fn draining_s(attributes: &pb::LoadBalancerAttributes) -> i32 {
     let draining = attributes.connection_draining.filter(pb::ConnectionDraining::enabled);
     draining.map_or(WITHOUT_DRAINING_S, |draining| draining.timeout())

@@ -20,7 +20,7 @@ use crate::elbv2::{
 use crate::state::State;
 use crate::validate::Admission;
 
-/// The next generation of a Classic Load Balancer, while a request changes it.
+/// A mutable draft of the next generation of a Classic Load Balancer, which a request edits.
 pub(super) struct Edit {
     pub(super) balancer: LoadBalancer,
     pub(super) description: pb::LoadBalancerDescription,
@@ -39,12 +39,13 @@ impl Edit {
         }
     }
 
-    /// Stores the settings and everything that follows from them, in one log entry.
+    /// Returns one command that stores the edited settings and the listeners and target groups derived from them.
     pub(super) fn commit(self, view: &State, admission: &mut Admission) -> Result<Command, ApiError> {
         self.commands(view, admission).map(Command::Together)
     }
 
-    /// Target groups are created before the load balancer names them, and deleted after it no longer does.
+    /// Returns the commands that store the edit. Target groups are created before the load balancer refers to them, and
+    /// deleted after it stops referring to them.
     pub(super) fn commands(
         mut self,
         view: &State,
@@ -160,7 +161,7 @@ impl Edit {
     }
 }
 
-/// Version 2 of the API calls SSL by its newer name.
+/// Maps a Classic protocol name to its ELBv2 name, in which `SSL` is called `TLS`.
 fn protocol(classic: &str) -> &str {
     if classic == "SSL" { "TLS" } else { classic }
 }

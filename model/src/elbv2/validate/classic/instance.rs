@@ -1,4 +1,4 @@
-//! The instances behind a Classic Load Balancer, and their health check.
+//! Validates the requests for the instances behind a Classic Load Balancer, and for their health check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use crate::elbv2::{LoadBalancer, is_http};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// Source: ELB API, `HealthCheck`.
+/// The allowed health check intervals, in seconds. Source for this and the following limits: ELB API, `HealthCheck`.
 const INTERVAL_S: RangeInclusive<i32> = 5..=300;
 const TIMEOUT_S: RangeInclusive<i32> = 2..=60;
 const THRESHOLD: RangeInclusive<i32> = 2..=10;
@@ -28,11 +28,11 @@ const TARGET_LENGTH: usize = 1_024;
 pub(super) struct Probe {
     pub(super) protocol: String,
     pub(super) port: u16,
-    /// For HTTP and HTTPS.
+    /// The request path of an HTTP or HTTPS health check. `None` for other protocols.
     pub(super) path: Option<String>,
 }
 
-/// ConfigureHealthCheck: the health check as it is stored.
+/// Validates ConfigureHealthCheck, and returns the health check as it will be stored.
 pub fn configure_health_check(
     request: &pb::ConfigureHealthCheckRequest,
     view: &State,
@@ -62,8 +62,8 @@ pub fn configure_health_check(
     Ok((check, edit.commit(view, admission)?))
 }
 
-/// RegisterInstancesWithLoadBalancer and DeregisterInstancesFromLoadBalancer. The hosts of a service's tasks need no
-/// registration, and stay behind the load balancer for as long as the tasks run.
+/// Validates RegisterInstancesWithLoadBalancer and DeregisterInstancesFromLoadBalancer. The hosts of a service's tasks
+/// need no registration, and stay behind the load balancer for as long as the tasks run.
 pub fn change(
     name: &str,
     (add, remove): (&[pb::Instance], &[pb::Instance]),
@@ -89,12 +89,14 @@ pub fn change(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// The registered instances and the hosts of tasks behind the load balancer.
+/// Returns the instances behind a Classic Load Balancer: the registered instances, and the hosts of its services'
+/// tasks.
 pub fn all(balancer: &LoadBalancer, view: &State) -> Vec<pb::Instance> {
     targets(balancer, view, &[]).into_keys().map(|id| pb::Instance { instance_id: Some(id) }).collect()
 }
 
-/// DescribeInstanceHealth. An instance is in service if it is healthy behind every listener that forwards to it.
+/// Returns the result of DescribeInstanceHealth. An instance is in service if it is healthy behind every listener that
+/// forwards to it.
 pub fn health(
     request: &pb::DescribeInstanceHealthRequest,
     view: &State,
@@ -116,7 +118,7 @@ pub fn health(
     request.instances.iter().map(one).collect()
 }
 
-/// The health check of a new load balancer. Source: ELB user guide, "Health checks for the instances".
+/// Returns the health check of a new Classic Load Balancer. Source: ELB user guide, "Health checks for the instances".
 pub(super) fn default_health_check(instance_port: i32) -> pb::HealthCheck {
     pb::HealthCheck {
         target: Some(format!("TCP:{instance_port}")),
@@ -127,7 +129,7 @@ pub(super) fn default_health_check(instance_port: i32) -> pb::HealthCheck {
     }
 }
 
-/// The health of each instance in each of the load balancer's target groups that has it.
+/// Returns each instance's health in every target group of the load balancer that contains the instance.
 fn targets(
     balancer: &LoadBalancer,
     view: &State,

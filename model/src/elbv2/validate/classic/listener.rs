@@ -1,4 +1,4 @@
-//! The listeners of a Classic Load Balancer.
+//! Validates the requests for the listeners of a Classic Load Balancer.
 
 use berth_proto::classic::v1 as pb;
 
@@ -14,7 +14,7 @@ use crate::validate::{Accepted, Admission};
 
 const PROTOCOLS: [&str; 4] = ["HTTP", "HTTPS", "TCP", "SSL"];
 
-/// CreateLoadBalancerListeners.
+/// Validates CreateLoadBalancerListeners.
 pub fn create(
     request: &pb::CreateLoadBalancerListenersRequest,
     view: &State,
@@ -25,7 +25,7 @@ pub fn create(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// DeleteLoadBalancerListeners. Ports without a listener are ignored.
+/// Validates DeleteLoadBalancerListeners. Ports without a listener are ignored.
 pub fn delete(
     request: &pb::DeleteLoadBalancerListenersRequest,
     view: &State,
@@ -36,7 +36,7 @@ pub fn delete(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// SetLoadBalancerListenerSSLCertificate.
+/// Validates SetLoadBalancerListenerSSLCertificate.
 pub fn set_certificate(
     request: &pb::SetLoadBalancerListenerSslCertificateRequest,
     view: &State,
@@ -52,7 +52,8 @@ pub fn set_certificate(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// Adds listeners. One that exists with the same settings is skipped, because Terraform creates each listener twice.
+/// Adds listeners to `listeners`. A listener that already exists with the same settings is skipped, because Terraform
+/// creates each listener twice.
 pub(super) fn add(
     listeners: &mut Vec<pb::ListenerDescription>,
     given: &[pb::Listener],
@@ -79,7 +80,7 @@ pub(super) fn add(
     Ok(())
 }
 
-/// The listener on a port.
+/// Looks up a Classic Load Balancer's listener by its port.
 pub(super) fn on_port(
     description: &mut pb::LoadBalancerDescription,
     number: i32,
@@ -94,7 +95,7 @@ fn port_of(described: &pb::ListenerDescription) -> i32 {
     described.listener.as_ref().map_or(0, pb::Listener::load_balancer_port)
 }
 
-/// A listener as AWS shows it: with both protocols, in upper case.
+/// Validates a Classic listener and normalises it as AWS does: both protocols are set, in upper case.
 fn parse(given: &pb::Listener, view: &State) -> Result<pb::Listener, ApiError> {
     port(given.load_balancer_port)?;
     port(given.instance_port)?;

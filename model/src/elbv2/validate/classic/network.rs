@@ -1,4 +1,4 @@
-//! The subnets, zones and security groups of a Classic Load Balancer.
+//! Validates the requests for the subnets, zones and security groups of a Classic Load Balancer.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ use crate::elbv2::LoadBalancer;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// A region has one zone for each letter at most.
+/// The maximum number of zones of a load balancer. A region has at most one zone for each letter of the alphabet.
 const ZONES: usize = 26;
 const ZONE_NAME_LENGTH: usize = 64;
 
-/// ApplySecurityGroupsToLoadBalancer: its groups afterwards.
+/// Validates ApplySecurityGroupsToLoadBalancer, and returns the load balancer's new security groups.
 pub fn set_security_groups(
     request: &pb::ApplySecurityGroupsToLoadBalancerRequest,
     view: &State,
@@ -32,14 +32,15 @@ pub fn set_security_groups(
     )
 }
 
-/// AttachLoadBalancerToSubnets and DetachLoadBalancerFromSubnets: its subnets afterwards.
+/// Validates AttachLoadBalancerToSubnets and DetachLoadBalancerFromSubnets, and returns the load balancer's new
+/// subnets.
 pub fn change_subnets(name: &str, add: &[String], remove: &[String], view: &State) -> Accepted<Vec<String>> {
     let balancer = find(name, view)?;
     let all: BTreeSet<String> = subnets(balancer).into_iter().chain(add.iter().cloned()).collect();
     let subnets: Vec<String> = all.into_iter().filter(|id| !remove.contains(id)).collect();
     let request = elb::SetSubnetsRequest { subnets: subnets.clone(), ..elb::SetSubnetsRequest::default() };
     if subnets.is_empty() {
-        // Terraform detaches the old subnets before it attaches the new ones.
+        // An empty subnet list is allowed, because Terraform detaches the old subnets before it attaches the new ones.
         let mut next = next(balancer);
         next.spec = Wire::new(elb::LoadBalancer {
             availability_zones: Vec::new(),
@@ -50,7 +51,8 @@ pub fn change_subnets(name: &str, add: &[String], remove: &[String], view: &Stat
     replace_subnets(balancer, &request, view).map(|(_, command)| (subnets, command))
 }
 
-/// EnableAvailabilityZonesForLoadBalancer and DisableAvailabilityZonesForLoadBalancer: its zones afterwards.
+/// Validates EnableAvailabilityZonesForLoadBalancer and DisableAvailabilityZonesForLoadBalancer, and returns the load
+/// balancer's new zones.
 pub fn change_zones(
     name: &str,
     (add, remove): (&[String], &[String]),
@@ -68,7 +70,8 @@ pub fn change_zones(
     Ok((zones, edit.commit(view, admission)?))
 }
 
-/// These zones and more, sorted. They have no effect: every proxy serves every load balancer.
+/// Returns the sorted union of the zones in `known` and `add`. Zones have no effect, because every proxy serves every
+/// load balancer.
 pub(super) fn with_zones(known: &[String], add: &[String]) -> Result<Vec<String>, ApiError> {
     let zones: BTreeSet<&String> = known.iter().chain(add).collect();
     if zones.len() > ZONES || zones.iter().any(|zone| !(1..=ZONE_NAME_LENGTH).contains(&zone.len())) {
@@ -83,7 +86,7 @@ pub(super) fn subnets(balancer: &LoadBalancer) -> Vec<String> {
     balancer.spec.availability_zones.iter().filter_map(|zone| zone.subnet_id.clone()).collect()
 }
 
-/// The zones that were enabled by name, and those of its subnets.
+/// Returns a Classic Load Balancer's zones: those that were enabled by name, and those of its subnets.
 pub(super) fn zones(balancer: &LoadBalancer) -> Vec<String> {
     let named = balancer.classic.iter().flat_map(|classic| &classic.description.availability_zones);
     let of_subnets = balancer.spec.availability_zones.iter().flat_map(|zone| &zone.zone_name);

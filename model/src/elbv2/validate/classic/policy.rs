@@ -15,10 +15,11 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 const NAME_LENGTH: usize = 255;
-/// The longest stickiness of a target group. It also stands for the browser session of a policy without a period.
+/// The maximum stickiness duration of a target group, in seconds. Also used for a policy without an expiration period,
+/// which on AWS lasts for the browser session.
 const LONGEST_S: i64 = 604_800;
 
-/// CreateLBCookieStickinessPolicy.
+/// Validates CreateLBCookieStickinessPolicy.
 pub fn create_for_own_cookie(
     request: &pb::CreateLbCookieStickinessPolicyRequest,
     view: &State,
@@ -37,7 +38,7 @@ pub fn create_for_own_cookie(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// CreateAppCookieStickinessPolicy.
+/// Validates CreateAppCookieStickinessPolicy.
 pub fn create_for_app_cookie(
     request: &pb::CreateAppCookieStickinessPolicyRequest,
     view: &State,
@@ -56,7 +57,8 @@ pub fn create_for_app_cookie(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// DescribeLoadBalancerPolicies. Without a load balancer, AWS lists its predefined policies, and Berth has none.
+/// Returns the result of DescribeLoadBalancerPolicies. If the request names no load balancer, AWS lists its predefined
+/// policies, but Berth has none.
 pub fn describe(
     request: &pb::DescribeLoadBalancerPoliciesRequest,
     view: &State,
@@ -74,7 +76,7 @@ pub fn describe(
     request.policy_names.iter().map(one).collect()
 }
 
-/// SetLoadBalancerPoliciesOfListener.
+/// Validates SetLoadBalancerPoliciesOfListener.
 pub fn set(
     request: &pb::SetLoadBalancerPoliciesOfListenerRequest,
     view: &State,
@@ -94,7 +96,7 @@ pub fn set(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// DeleteLoadBalancerPolicy. Deleting one that does not exist succeeds.
+/// Validates DeleteLoadBalancerPolicy. Deleting a policy that does not exist succeeds.
 pub fn delete(
     request: &pb::DeleteLoadBalancerPolicyRequest,
     view: &State,
@@ -117,7 +119,7 @@ pub fn delete(
     Ok(((), edit.commit(view, admission)?))
 }
 
-/// The target group attributes for a listener with these policies.
+/// Returns the target group attributes that implement a listener's stickiness policies.
 pub(super) fn stickiness(
     description: &pb::LoadBalancerDescription,
     names: &[String],
@@ -139,7 +141,7 @@ fn app_cookie(name: &str) -> BTreeMap<String, String> {
     attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-/// The load balancer, if it can take a new policy of this name.
+/// Starts an edit of a Classic Load Balancer, after checking that a new policy called `name` can be added to it.
 fn with_room(balancer: &str, name: &str, view: &State) -> Result<Edit, ApiError> {
     let edit = Edit::of(find(balancer, view)?);
     if !(1..=NAME_LENGTH).contains(&name.len())

@@ -1,4 +1,4 @@
-//! Classic Load Balancers, and what proxies are told of them.
+//! Tests of Classic Load Balancers, and of the routing table that proxies receive for them.
 
 use berth_proto::classic::v1 as classic;
 
@@ -24,7 +24,7 @@ fn change<T>(world: &mut World, decide: impl FnOnce(&State, &mut Admission) -> A
     make(world, |view, admission| decide(view, admission).map(|(subject, command)| (subject, Some(command))))
 }
 
-/// A load balancer `old` with HTTP on port 80 and TCP on port 5432.
+/// Returns a test world with a Classic Load Balancer `old`, which has HTTP on port 80 and TCP on port 5432.
 fn world() -> World {
     let mut world = World::new();
     let listeners = vec![port("http", 80, 8080), port("tcp", 5432, 5433)];

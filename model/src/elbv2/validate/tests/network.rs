@@ -1,4 +1,5 @@
-//! Network load balancers: what can go where, and what proxies get of it.
+//! Tests of Network Load Balancers: which listener protocols can forward to which target groups, and the routing table
+//! that proxies receive.
 
 use berth_proto::elb::v2 as pb;
 

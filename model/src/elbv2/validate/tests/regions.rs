@@ -1,11 +1,12 @@
-//! What load balancers in a second region need of the installation.
+//! Tests that load balancers in a second region use the installation's feature level.
 
 use super::*;
 use crate::command::{Command, Rejection, Reply};
 use crate::core::id::Region;
 use crate::state::shared::SHARED_LEVEL;
 
-/// Two load balancers of a region ask for one port, each by a view without the other's listener. Gives the second reply.
+/// Validates two concurrent requests that add the same port to different load balancers of a region, then applies both.
+/// Returns the reply to the second.
 fn race_for_a_port(level: u32, region: Option<&Region>) -> Reply {
     let mut world = World::new();
     world.apply(Command::RaiseLevel(level));

@@ -1,4 +1,4 @@
-//! Rules of listeners, attributes, tags, and targets that were registered by hand.
+//! Tests of listener rules, attributes, tags and manually registered targets.
 
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
@@ -29,7 +29,7 @@ fn change<T>(
     Ok(subject)
 }
 
-/// A condition as clients wrote it before there were members for each field.
+/// Returns a condition in the legacy form, which uses `Values` instead of a per-field configuration.
 fn condition(field: &str, values: &[&str]) -> pb::RuleCondition {
     let values = values.iter().map(|value| (*value).to_owned()).collect();
     pb::RuleCondition { field: Some(field.into()), values, ..Default::default() }
@@ -151,7 +151,7 @@ fn what_controllers_of_before_do_not_know_waits_for_them() {
     assert_eq!(tagged, Ok(4));
 }
 
-/// The group `front`, which lets some in to a port.
+/// Returns the security group `front`, which allows TCP traffic to `port` from the CIDR block `from`.
 pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
     let peer = Peer::Addresses(from.parse().expect("addresses"));
     SecurityGroup {

@@ -1,4 +1,4 @@
-//! One entry of a routing table, and the form in which a proxy gets it.
+//! An entry of a routing table, and the encoded form in which a proxy receives it.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
@@ -8,18 +8,19 @@ use berth_proto::traffic::v1 as wire;
 
 use crate::servicediscovery::view::admission::{Clients, Policy};
 
-/// See the module.
+/// An entry of a routing table: a listener, target group or certificate, encoded once for all proxies.
 #[derive(Debug, PartialEq)]
 pub(super) struct Entry {
     pub(super) value: Value,
-    /// The encoded value, and its hash.
+    /// The protobuf encoding of `value`. `hash` is the hash of these bytes.
     pub(super) body: Vec<u8>,
     pub(super) hash: u64,
-    /// Whether only proxies that may have private keys get it.
+    /// Whether the entry is sent only to proxies that may receive private keys.
     pub(super) needs_keys: bool,
-    /// The rules for the callers of a Service Connect port. A group that has them goes only to hosts with a caller.
+    /// The access policy for the callers of a Service Connect port. A target group with a policy is sent only to hosts
+    /// that run a permitted caller.
     pub(super) policy: Option<Arc<Policy>>,
-    /// The proxies that check a group, unless all do.
+    /// The proxies that run a target group's health checks. `None` means all proxies.
     pub(super) checkers: Option<Vec<String>>,
     pub(super) handover: Option<wire::Handover>,
 }
@@ -31,15 +32,17 @@ pub(super) enum Value {
     Certificate(wire::Certificate),
 }
 
-/// An entry as one proxy gets it.
+/// A routing table entry, rendered for one particular proxy.
 pub(super) struct Rendered<'a> {
     entry: &'a Entry,
-    /// Encoded fields that follow the common body. Protobuf merges them into the message.
+    /// The encoded proxy-specific fields that are appended to the shared body. Protobuf decoding merges them into the
+    /// message.
     suffix: Vec<u8>,
     pub(super) version: u64,
 }
 
-/// Builds may hash differently. A proxy that moves between them then gets its table again.
+/// Hashes a value for use as an entry's key or version. Different builds may hash differently, in which case a proxy
+/// that switches between their controllers receives its whole table again.
 pub(super) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
@@ -66,14 +69,16 @@ impl Entry {
         }
     }
 
-    /// Whether a proxy gets it.
+    /// Returns whether the entry is sent to a proxy with these `clients`. `has_keys` is whether the proxy may receive
+    /// private keys.
     pub(super) fn is_for(&self, has_keys: bool, clients: &Clients) -> bool {
         let is_unused = matches!(self.value, Value::Group(_))
             && self.policy.as_ref().is_some_and(|policy| !policy.has_callers(clients));
         (has_keys || !self.needs_keys) && !is_unused
     }
 
-    /// Whether a proxy leaves the health checks to others. During a handover it has targets that they do not know.
+    /// Returns whether `proxy` leaves this target group's health checks to other proxies. Never true during the
+    /// handover after a restore, when it has targets that the checkers do not know.
     pub(super) fn is_checked_elsewhere(&self, proxy: &str) -> bool {
         self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
     }

@@ -1,7 +1,8 @@
-//! Finds what is particular to one proxy in a routing table, so that a reconnect costs what its host has and not what the fleet has.
+//! Finds the routing table entries that are specific to one proxy, so that the cost of a reconnect depends on the
+//! proxy's host and not on the size of the fleet.
 //!
-//! The index has the digests of a *plain* proxy, which checks no group and has no task on its host. A real proxy differs from that only
-//! in the entries that mention one of its [`Feature`]s.
+//! The index stores the digests of a *plain* proxy, which checks no target group and has no task on its host. A real
+//! proxy's table differs from that only in the entries that mention one of its [`Feature`]s.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +13,13 @@ use imbl::OrdSet;
 use super::entry::{Entry, hash};
 use crate::servicediscovery::view::admission::{Caller, Clients};
 
-/// See the module. Cheap to clone.
+/// An index of the routing table entries that are specific to individual proxies. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
-    /// Without and with the entries that need private keys.
+    /// The bucket digests of a plain proxy's table: first without, then with the entries that need private keys.
     digests: [Arc<Vec<u64>>; 2],
-    /// The hash of a feature, and the key of an entry. A collision only adds entries to look at.
+    /// Pairs of a [`Feature`]'s hash and the key of an entry that mentions it. A hash collision only causes extra
+    /// entries to be inspected.
     mentions: OrdSet<(u64, u64)>,
 }
 
@@ -27,7 +29,8 @@ enum Feature<'a> {
     Caller(Caller<'a>),
 }
 
-/// The version of an entry on a plain proxy, if that gets it.
+/// Returns the version of an entry for a plain proxy (one with no health checks and no local tasks), or `None` if such
+/// a proxy does not receive the entry.
 pub(super) fn plain_version(entry: &Entry, has_keys: bool) -> Option<u64> {
     let clients = Clients::default();
     entry.is_for(has_keys, &clients).then(|| entry.render("", &clients).version)
@@ -61,12 +64,13 @@ impl Index {
         self.count(key, entry, u64::wrapping_sub);
     }
 
-    /// The digests of a plain proxy.
+    /// Returns the bucket digests of the routing table of a plain proxy, which has no health checks and no local tasks.
     pub(super) fn digests(&self, has_keys: bool) -> &[u64] {
         &self.digests[usize::from(has_keys)]
     }
 
-    /// The keys of the entries that may differ from those of a plain proxy.
+    /// Returns the keys of the entries that `proxy` may receive differently from a plain proxy, because of its health
+    /// checks or its local `clients`.
     pub(super) fn particular(&self, proxy: &str, clients: &Clients) -> BTreeSet<u64> {
         let features = clients.callers().map(Feature::Caller).chain([Feature::Checker(proxy)]);
         let mentions = |feature: u64| self.mentions.range((feature, 0)..=(feature, u64::MAX));

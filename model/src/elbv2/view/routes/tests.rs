@@ -1,4 +1,5 @@
-//! A proxy that applies updates has the table that is built from scratch.
+//! Tests that a proxy that applies incremental updates ends up with the same routing table as one that is built from
+//! scratch.
 
 use core::net::Ipv4Addr;
 
@@ -23,7 +24,8 @@ use crate::fixture::{self, START};
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::World;
 
-/// Hosts `h1` to `h3`, and services `s0` behind a load balancer, `s1` with Service Connect and `s2` with both. Service `sN` is in `sg-N`.
+/// A test fixture with hosts `h1` to `h3` and three services: `s0` behind a load balancer, `s1` with Service Connect,
+/// and `s2` with both. Service `sN` is in the security group `sg-N`.
 pub(crate) struct Shop {
     pub(crate) world: World,
     /// The ARN of the target group `web`.
@@ -80,7 +82,7 @@ impl Shop {
         Self { world, group, tasks: 0 }
     }
 
-    /// Starts a task, which gets the address 10.0.HOST.TASK.
+    /// Starts a task of a service on a host. The task gets the address 10.0.HOST.TASK.
     pub(crate) fn start(&mut self, service: u8, host: u8) -> TaskId {
         self.tasks += 1;
         let state = &self.world.state;
@@ -112,7 +114,8 @@ impl Shop {
         self.world.apply(Command::ReportTasks { instance, reports: vec![TaskReport { task, observed }] });
     }
 
-    /// Lets `sg-NUMBER` admit `sg-FROM`, and restricts its egress to that group or not.
+    /// Stores the security group `sg-NUMBER`, which allows ingress from `sg-FROM`. If `is_strict`, its egress is also
+    /// restricted to `sg-FROM`.
     fn put_group(&mut self, number: u8, from: u8, is_strict: bool) {
         let id = format!("sg-{number}");
         let rule = Rule::new(Protocol::Tcp, Some((80, 8080)), Peer::Group(format!("sg-{from}")));
@@ -172,7 +175,7 @@ impl Shop {
     }
 }
 
-/// What a proxy and its session store.
+/// A simulated proxy: the routing state that a proxy and its controller session store.
 #[derive(Default)]
 struct Proxy {
     entries: BTreeMap<u64, wire::Entry>,
@@ -180,7 +183,8 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Does what the publisher and the session do after an update of `routes`, and applies the result.
+    /// Computes the update that the publisher and the session would send after `routes` changed, and applies it to this
+    /// simulated proxy.
     fn follow(&mut self, name: &str, routes: &mut Routes, old: &Table, changed: &Changed) -> wire::Update {
         let known = self.sent.as_ref().map(|(_, known)| known).filter(|it| !changed.affects(name, &it.host));
         let fresh = || Subscriber { id: name.to_owned(), has_keys: true, host: routes.host(name) };
@@ -220,7 +224,7 @@ impl Proxy {
     }
 }
 
-/// Without what the reference lacks, and in one order.
+/// Normalises a routing table for comparison: sorts it, and clears the health fields that the reference table lacks.
 fn normal(mut table: wire::Table) -> wire::Table {
     table.listeners.sort_by_key(|listener| (listener.address.clone(), listener.port));
     table.target_groups.sort_by_key(|group| group.arn.clone());
@@ -235,7 +239,7 @@ fn normal(mut table: wire::Table) -> wire::Table {
     table
 }
 
-/// The reference table, reduced to the callers on a host. `h0` is the name of no agent.
+/// Returns the reference routing table, reduced to the callers on one host. Host 0 (`h0`) has no agent.
 fn expected(state: &State, host: usize) -> wire::Table {
     let mut table = table::table(state);
     let is_here = |block: &String| host == 0 || block.starts_with(&format!("10.0.{host}."));
@@ -265,9 +269,9 @@ proptest! {
         for (change, then) in steps {
             shop.change(change);
             match then {
-                // Several changes become one update.
+                // Send nothing in this step, so that several changes are combined into one update.
                 0..=2 => continue,
-                // All proxies move to another controller.
+                // Simulate all proxies reconnecting to another controller.
                 3 => {
                     routes = Routes::default();
                     proxies.iter_mut().for_each(|proxy| proxy.sent = None);

@@ -1,4 +1,5 @@
-//! What one proxy gets of a routing table: the changes since a version, the buckets that differ from its own, or everything.
+//! Computes the routing update for one proxy: the changes since an earlier version, the buckets whose digests differ
+//! from the proxy's, or the whole table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,32 +20,30 @@ pub struct Table {
     pub(super) index: Index,
 }
 
-/// The entries that differ between two versions, with their old and new values.
+/// The entries that differ between two versions of a routing table, with their old and new values.
 #[derive(Debug)]
 pub struct Difference<'a>(Vec<[Option<&'a Shared>; 2]>);
 
-/// A proxy.
+/// A proxy that receives routing updates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Subscriber {
-    /// Its id.
     pub id: String,
-    /// Whether it may have private keys.
+    /// Whether the proxy may receive private keys.
     pub has_keys: bool,
-    /// Its host.
     pub host: Host,
 }
 
-/// What a proxy's table depends on of its host.
+/// The properties of a proxy's host that its routing table depends on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Host {
-    /// Empty if it is unknown.
+    /// The host's availability zone, or empty if it is unknown.
     pub zone: String,
     pub(super) clients: Arc<Clients>,
-    /// Whether an agent has the host's name. If not, any task of the region may run there.
+    /// Whether an agent has this host's name. If not, any task of the region is assumed to run on the host.
     pub(super) is_known: bool,
 }
 
-/// Compares by pointer.
+/// A shared routing table entry that is compared by pointer.
 #[derive(Clone, Debug)]
 struct Shared(Arc<Entry>);
 
@@ -57,7 +56,7 @@ impl PartialEq for Shared {
 // === impl Table ===
 
 impl Table {
-    /// Returns the key of the entry.
+    /// Inserts or replaces an entry, and returns its key.
     pub(super) fn put(&mut self, owner: &str, entry: Entry) -> u64 {
         let key = entry.key(owner);
         if self.entries.get(&key).is_none_or(|known| *known.0 != entry) {
@@ -74,12 +73,13 @@ impl Table {
         }
     }
 
-    /// What has changed since `old`.
+    /// Returns the entries that have changed since the version `old`.
     pub fn since<'a>(&'a self, old: &'a Self) -> Difference<'a> {
         Difference(changes(&old.entries, &self.entries).map(|(_, old, new)| [old, new]).collect())
     }
 
-    /// The update for a proxy that got `old` when it was described by `was`.
+    /// Returns the update for a proxy that last received the table `old`. `was` describes the proxy at that time, and
+    /// `proxy` describes it now.
     pub fn update(&self, proxy: &Subscriber, old: &Self, was: &Subscriber) -> wire::Update {
         let mut keys: BTreeSet<u64> = changes(&old.entries, &self.entries).map(|(key, ..)| *key).collect();
         let (before, now) = (&was.host.clients, &proxy.host.clients);
@@ -103,7 +103,8 @@ impl Table {
         update
     }
 
-    /// The update for a proxy whose entries have these digests. Without any, it has no entries.
+    /// Returns the update for a reconnecting proxy whose entries have the digests `theirs`. An empty list means that it
+    /// has no entries.
     pub fn resume(&self, proxy: &Subscriber, theirs: &[u64]) -> wire::Update {
         let ours = self.digests(proxy);
         let differs = |at: u32| ours[at as usize] != theirs.get(at as usize).copied().unwrap_or_default();
@@ -117,7 +118,7 @@ impl Table {
         }
     }
 
-    /// The digests of a proxy that is up to date.
+    /// Returns the bucket digests that `proxy` has when its table is up to date.
     fn digests(&self, proxy: &Subscriber) -> Vec<u64> {
         let keys = self.index.particular(&proxy.id, &proxy.host.clients);
         let entries: Vec<_> =
@@ -130,7 +131,7 @@ impl Table {
         corrections.zip(self.index.digests(proxy.has_keys)).map(|(one, all)| all.wrapping_add(one)).collect()
     }
 
-    /// Adds all entries to `table`, for a proxy that gets whole tables and checks every target.
+    /// Adds all entries to `table`, for an older proxy that receives whole tables and checks every target.
     pub fn fill(&self, proxy: &Subscriber, table: &mut wire::Table) {
         for Shared(entry) in self.entries.values().filter(|entry| proxy.needs(entry)) {
             match &entry.value {
@@ -156,15 +157,15 @@ impl Table {
 // === impl Difference ===
 
 impl Difference<'_> {
-    /// Whether the versions are the same.
+    /// Returns whether the two versions of the routing table are identical.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a proxy may get an update because of it.
+    /// Returns whether this difference may result in an update for `proxy`.
     pub fn affects(&self, proxy: &Subscriber) -> bool {
         self.0.iter().any(|pair| match pair {
-            // Often only the checkers have changed.
+            // Often only a group's checkers have changed. That affects only the proxies that start or stop checking it.
             [Some(Shared(old)), Some(Shared(new))]
                 if old.checkers != new.checkers && old.hash == new.hash =>
             {

@@ -1,4 +1,5 @@
-//! The reference for the incremental routes, and the parser of status codes.
+//! The reference implementation that the incremental routing table is tested against, and tests of the status code
+//! parser.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use super::*;
 use crate::elbv2::view::target::{places, registered};
 use crate::servicediscovery::view::connect::{self, is_of_names};
 
-/// The whole table of a region, built from scratch and without verdicts or private keys. Tests compare the incremental routes with it.
+/// Builds the whole routing table of a region from scratch, without verdicts or private keys. Tests compare the
+/// incremental table with it.
 pub(crate) fn table(view: &State) -> wire::Table {
     let tables = view.elb();
     let used: BTreeSet<&str> = tables.balancers().flat_map(LoadBalancer::groups).collect();
@@ -26,7 +28,7 @@ pub(crate) fn table(view: &State) -> wire::Table {
             for place in places(view, service, task) {
                 let (is_named, (group, address)) = (is_of_names(&place), place);
                 if secure.contains(&group) {
-                    // Rather not at all than in the clear.
+                    // Skip a task whose host address is unknown, because it could only be reached unencrypted.
                     let Some(host) = view.host_of(task) else { continue };
                     hosts.entry(group.clone()).or_default().insert(address.to_string(), host.to_string());
                 }

@@ -1,4 +1,4 @@
-//! Condition operators, wildcards and variables.
+//! Tests of condition operators, wildcards and policy variables.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! How the types of policies combine.
+//! Tests of how the policy types combine in an evaluation.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,8 @@ const SESSION: &str = "arn:aws:sts::000000000000:assumed-role/web/one";
 const ROOT: &str = "arn:aws:iam::000000000000:root";
 const WEB: Caller<'static> = Caller::Session { arn: SESSION, role_arn: ROLE };
 
-/// `-` is no policy; `allow`, `deny` and `other` say what it has for the action.
+/// Builds a policy from a keyword. `allow` and `deny` apply to the test action, `other` allows a different action, and
+/// `-` means no policy.
 fn identity(word: &str) -> Option<Document> {
     let (effect, action) = match word {
         "-" => return None,
@@ -25,7 +26,8 @@ fn attached(document: &Document) -> Attached<'_> {
     Attached { name: "test", document }
 }
 
-/// The layer that decides, after `+` for an allow, `!` for an explicit deny and `?` for an implicit one.
+/// Evaluates a request and returns the deciding layer, prefixed with `+` for an allow, `!` for an explicit deny or `?`
+/// for an implicit deny.
 fn decide(caller: Caller<'_>, words: [&str; 3], kind: Kind, mut statement: Value) -> String {
     let own: Vec<Document> = words[0].split(' ').filter_map(identity).collect();
     let (boundary, session) = (identity(words[1]), identity(words[2]));
@@ -60,7 +62,7 @@ fn naming(principal: &str) -> Value {
 
 #[test]
 fn policies_are_evaluated_in_the_order_of_aws() {
-    // caller, [identity, boundary, session], whom the resource policy allows, result
+    // Columns: caller, [identity, boundary, session] policies, principal that the resource policy allows, result.
     let rows = [
         (ANA, ["-", "-", "-"], "-", "?Identity"),
         (ANA, ["allow", "-", "-"], "-", "+Identity"),

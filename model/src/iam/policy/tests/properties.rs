@@ -1,4 +1,4 @@
-//! What holds for any policy.
+//! Property tests of policy parsing and evaluation.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -25,7 +25,8 @@ fn statements() -> impl Strategy<Value = Vec<Value>> {
     proptest::collection::vec(statement(), 1..5)
 }
 
-/// The rules of a single policy, written independently of the evaluator.
+/// A reference implementation that decides whether a single policy allows a request, written independently of the
+/// evaluator.
 fn expected(statements: &[Value], action: &str, resource: &str) -> bool {
     let covers = |statement: &Value, name: &str, text: &str| match statement[name].as_str() {
         Some(pattern) => is_like(text, pattern),

@@ -1,8 +1,8 @@
-//! Mistakes in documents, and their positions.
+//! Tests of errors in policy documents, and of their reported positions.
 
 use crate::iam::policy::{Document, Kind};
 
-/// The text has `^` before the mistake.
+/// Asserts that parsing fails with `message` at the position that `^` marks in `marked`.
 fn check(marked: &str, kind: Kind, message: &str) {
     let (before, after) = marked.split_once('^').unwrap();
     let error = Document::parse(&format!("{before}{after}"), kind).unwrap_err();

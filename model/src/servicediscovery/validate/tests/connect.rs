@@ -1,4 +1,4 @@
-//! Services whose ports others reach by name.
+//! Tests of Service Connect.
 
 use serde_json::{Value as Json, json};
 
@@ -15,7 +15,7 @@ use crate::servicediscovery::view::dns::Names;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
-/// A cluster whose services meet in the namespace `shop`, and the definition of a web server.
+/// Creates a cluster with the default Service Connect namespace `shop`, and a web server's task definition.
 fn shop() -> World {
     let mut world = World::new();
     meet_in(&mut world, "default", "shop");
@@ -51,7 +51,7 @@ fn named(alias: Json) -> Json {
     json!({"services": [with(&json!({"portName": "http"}), alias)]})
 }
 
-/// The names that tasks can ask for, each with the address that stands for it.
+/// Returns the DNS names that tasks can resolve, each with its virtual IP.
 fn told(world: &World) -> Vec<(String, String)> {
     let whole = Names::of(&world.state).whole();
     whole.names.into_iter().map(|name| (name.name, name.endpoint)).collect()

@@ -1,8 +1,9 @@
-//! Which clients an agent's relay admits to a Service Connect endpoint: the same as a proxy does.
+//! Computes which clients an agent's relay admits to a Service Connect endpoint. A relay admits the same clients as a
+//! proxy.
 //!
-//! Rules refer to sets of tasks by id, so a task that joins a security group changes one small entry, however many endpoints
-//! admit that group. There is a set for each security group and each subnet. Tasks with restricted egress are also in
-//! [`RESTRICTED`] and in their *class*, the set of tasks with the same groups.
+//! Rules refer to address sets by id, so a task that joins a security group changes one small entry, however many
+//! endpoints admit that group. There is a set for each security group and each subnet. Tasks with restricted egress are
+//! also in [`RESTRICTED`] and in their *class*, the set of tasks with the same security groups.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,28 +22,31 @@ use crate::servicediscovery::view::egress::{Wanted, restricting};
 use crate::servicediscovery::view::table::{Entry, Kind, SET_PREFIX, Table, set_key};
 use crate::state::State;
 
-/// The set of all tasks with restricted egress.
+/// The id of the address set of all tasks with restricted egress.
 const RESTRICTED: &str = "restricted";
 
-/// See the module.
+/// Incrementally maintains the address sets that the access rules of Service Connect relays refer to.
 #[derive(Debug, Default)]
 pub(super) struct Access {
-    /// The tasks with an address that name each security group id or name.
+    /// For each security group id or name, the tasks that list it and have an IP address.
     naming: Links<String, TaskId>,
     members: BTreeMap<TaskId, (Ipv4Addr, Vec<SetId>)>,
-    /// The ids of the security groups of each class that has tasks.
+    /// The security group ids of each non-empty class. A class is the set of egress-restricted tasks that have the same
+    /// groups.
     classes: BTreeMap<SetId, Vec<String>>,
-    /// By the VPC of a rule and its block. Finding a meaning takes a look at all subnets and hosts.
+    /// A cache of what each CIDR block in a rule matches, keyed by VPC id and block. Computing an entry scans all
+    /// subnets and hosts.
     blocks: BTreeMap<(String, Block), Meaning>,
-    /// How many entries refer to each set.
+    /// The number of table entries that refer to each address set.
     references: BTreeMap<SetId, usize>,
-    /// Whether each set had references at the last publication, if its count has changed since.
+    /// For each address set whose reference count changed since the last `publish`, whether the set was referenced at
+    /// that time.
     was_referred: BTreeMap<SetId, bool>,
-    /// The blocks of sets whose entries are outdated.
+    /// The address sets and /24 blocks whose table entries the next `publish` must rewrite.
     outdated: BTreeSet<(SetId, Block)>,
 }
 
-/// Whom a block in a rule admits. See [`network::meaning`].
+/// The clients that a CIDR block in a security group rule matches. See [`network::meaning`].
 #[derive(Debug, PartialEq)]
 struct Meaning {
     is_literal: bool,
@@ -52,7 +56,7 @@ struct Meaning {
 // === impl Access ===
 
 impl Access {
-    /// Records which groups a task names.
+    /// Updates the index from security groups to tasks after a task changed from `before` to `now`.
     pub(super) fn index(&mut self, before: Option<&Task>, now: Option<&Task>) {
         fn named(task: Option<&Task>) -> impl Iterator<Item = (&String, TaskId)> {
             let task = task.filter(|task| !task.is_stopped() && task.observed.address.is_some());
@@ -66,7 +70,7 @@ impl Access {
         }
     }
 
-    /// The tasks with an address that name a group by its id or its name.
+    /// Returns the tasks that have an IP address and list `group` by its id or its name.
     pub(super) fn tasks_naming(&self, group: &SecurityGroup) -> BTreeSet<TaskId> {
         [&group.id, &group.name]
             .into_iter()
@@ -76,7 +80,8 @@ impl Access {
             .collect()
     }
 
-    /// Moves tasks to the sets that they are in now. Returns whether a class appeared or disappeared.
+    /// Updates the address sets to which `tasks` belong. Returns whether an egress class (restricted tasks with the
+    /// same security groups) appeared or disappeared.
     pub(super) fn follow_tasks(&mut self, view: &State, tasks: BTreeSet<TaskId>, table: &mut Table) -> bool {
         let (mut has_classes, mut left) = (false, BTreeSet::new());
         for id in tasks {
@@ -105,9 +110,10 @@ impl Access {
         has_classes
     }
 
-    /// Also returns whether the task is the first of its class.
+    /// Returns the address sets to which a task belongs, and whether it is the first egress-restricted task with its
+    /// combination of security groups.
     fn sets_of(&mut self, view: &State, task: &Task, table: &Table) -> (Vec<SetId>, bool) {
-        // Members share the text of an id.
+        // Reuse the existing `Arc`, so that all members of a set share one copy of its id.
         let shared = |id: &str| table.sets.get_key_value(id).map_or_else(|| id.into(), |(id, _)| id.clone());
         let named = task.network.iter().flat_map(|network| &network.security_groups);
         let mut sets: Vec<SetId> =
@@ -136,17 +142,18 @@ impl Access {
         }
     }
 
-    /// Whether a block in a rule has another meaning now.
+    /// Returns whether any cached CIDR block matches different clients in `view` than when it was cached.
     pub(super) fn has_outdated_blocks(&self, view: &State) -> bool {
         self.blocks.iter().any(|((vpc_id, block), known)| *known != Meaning::of(view, vpc_id, *block))
     }
 
-    /// For when all relays are computed again.
+    /// Clears the cache of resolved CIDR blocks. Called before all relays are recomputed.
     pub(super) fn forget_blocks(&mut self) {
         self.blocks.clear();
     }
 
-    /// Counts the references of an entry that is added or removed.
+    /// Increments or decrements the reference counts of `sets` when a table entry that refers to them is added or
+    /// removed.
     pub(super) fn refer(&mut self, sets: &[SetId], is_added: bool) {
         for set in sets {
             let count = self.references.get(set).copied().unwrap_or(0);
@@ -158,7 +165,7 @@ impl Access {
         }
     }
 
-    /// Updates the entries of sets. Only those that something refers to have any.
+    /// Writes changed address sets to the table. Only sets that a relay refers to have entries.
     pub(super) fn publish(&mut self, table: &mut Table) {
         for (set, was_referred) in std::mem::take(&mut self.was_referred) {
             if was_referred != self.references.contains_key(&set) {
@@ -181,7 +188,8 @@ impl Access {
         }
     }
 
-    /// The relay of an endpoint whose clients connect to `alias_port`.
+    /// Returns the relay configuration (port and allowed clients) for a Service Connect endpoint whose clients connect
+    /// to `alias_port`.
     pub(super) fn relay(
         &mut self,
         view: &State,
@@ -205,7 +213,8 @@ impl Access {
                     .any(|group| wanted.is_allowed_by(&[group]))
             });
             let ids = |classes: Vec<(&SetId, _)>| classes.into_iter().map(|(id, _)| id.to_string()).collect();
-            // Either list says the same, and one of them is usually short.
+            // Listing the barred sets is equivalent to barring all restricted tasks and listing the exempt sets. Send
+            // the shorter list; one of the two is usually short.
             if barred.len() <= exempt.len() {
                 relay.barred_sets = ids(barred);
             } else {
@@ -215,7 +224,8 @@ impl Access {
         Some(relay)
     }
 
-    /// The blocks and the sets that may connect. None if everybody may.
+    /// Returns the CIDR blocks and address sets that may connect to `port` of the endpoint, or `None` if any client
+    /// may.
     fn sources(
         &mut self,
         view: &State,
@@ -223,7 +233,7 @@ impl Access {
         port: u16,
     ) -> Option<(BTreeSet<String>, BTreeSet<String>)> {
         let given = endpoint.service.spec.network_configuration.as_ref()?.awsvpc_configuration.as_ref()?;
-        // A group that does not exist restricts nothing.
+        // A security group that does not exist restricts nothing.
         let groups = network::groups(view, given).into_iter().map(|one| view.security_group(&one));
         let groups = groups.collect::<Option<Vec<_>>>().filter(|groups| !groups.is_empty())?;
         let vpc_id = groups.iter().find_map(|group| group.vpc_id.as_deref()).unwrap_or_default();

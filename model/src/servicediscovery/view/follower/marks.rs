@@ -1,4 +1,4 @@
-//! What has to be computed again between two states of a region.
+//! Compares two states of a region to find the parts of the DNS name table that must be recomputed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::servicediscovery::view::table::Table;
 use crate::servicediscovery::{Name, Namespace};
 use crate::state::State;
 
-/// The tables that names depend on. They are shared with the state.
+/// The state tables on which DNS names depend. They share their nodes with the state, so cloning them is cheap.
 #[derive(Debug, Default)]
 pub(super) struct Inputs {
     tasks: OrdMap<TaskId, Arc<Task>>,
@@ -39,13 +39,13 @@ pub(super) struct Inputs {
     routes: OrdMap<(ServiceKey, String), Arc<Route>>,
 }
 
-/// See the module.
+/// The parts of the DNS name table that a state change has made outdated.
 #[derive(Default)]
 pub(super) struct Marks {
     pub(super) services: BTreeSet<ServiceKey>,
-    /// Ids of Cloud Map services.
+    /// The ids of the Cloud Map services to recompute.
     pub(super) sources: BTreeSet<String>,
-    /// Ids of security groups, which may be alias networks.
+    /// The ids of the security groups whose alias networks, if they have any, must be recomputed.
     pub(super) networks: BTreeSet<String>,
     pub(super) has_all_networks: bool,
     pub(super) has_zones: bool,
@@ -91,7 +91,8 @@ impl Inputs {
 // === impl Marks ===
 
 impl Marks {
-    /// Also brings the address sets up to date.
+    /// Returns the parts of the table that the changes from `old` to `view` affect. Also updates the address sets in
+    /// `table`.
     pub(super) fn between(old: &Inputs, view: &State, access: &mut Access, table: &mut Table) -> Self {
         let mut marks = Self {
             has_balancers: !old.balancers.ptr_eq(&view.elb.balancers)
@@ -126,7 +127,7 @@ impl Marks {
 
     fn add_task(&mut self, view: &State, task: &Task) {
         self.services.extend(task.service());
-        // An alias network lists the tasks that name its group by id or by name, in whichever VPC.
+        // An alias network lists every task that refers to its security group by id or by name, in any VPC.
         for one in task.network.iter().flat_map(|network| &network.security_groups) {
             let by_name = view.index.groups_by_name.get(one).into_iter().flatten();
             self.networks.extend(by_name.chain([one]).cloned());
@@ -136,7 +137,7 @@ impl Marks {
     fn add_services(&mut self, old: &Inputs, view: &State) {
         for (key, before, now) in changes(&old.services, &view.services) {
             self.services.insert(key.clone());
-            // Alias networks list the search domain of each member.
+            // A namespace change affects alias networks, because they list the DNS search domain of each member task.
             if before.and_then(|it| it.namespace()) != now.and_then(|it| it.namespace()) {
                 view.tasks_of(key).for_each(|task| self.add_task(view, task));
             }
@@ -149,7 +150,8 @@ impl Marks {
         }
     }
 
-    /// Returns whether the addresses that hosts use may have changed.
+    /// Marks the services with tasks on hosts whose connectivity, address or status changed. Returns whether the
+    /// addresses that hosts use may have changed.
     fn add_instances(&mut self, old: &Inputs, view: &State) -> bool {
         let mut has_hosts = false;
         for (id, before, now) in changes(&old.instances, &view.instances) {
@@ -164,7 +166,8 @@ impl Marks {
         has_hosts
     }
 
-    /// Adds the tasks whose address sets may have changed. Returns whether rules that restrict egress have.
+    /// Marks what depends on changed security groups, and adds to `tasks` the tasks whose address sets may have
+    /// changed. Returns whether any restrictive egress rules changed.
     fn add_groups(
         &mut self,
         old: &Inputs,
@@ -191,7 +194,7 @@ impl Marks {
                 let network = service.spec.network_configuration.as_ref();
                 let named =
                     network.and_then(|it| it.awsvpc_configuration.as_ref()).map(|it| &it.security_groups);
-                // Without groups it is in the default group of its VPC.
+                // A service that lists no security groups is in the default group of its VPC.
                 service.has_aliases()
                     || named.is_some_and(|all| {
                         all.is_empty() || all.iter().any(|it| references.contains(it.as_str()))

@@ -1,4 +1,5 @@
-//! A follower's table equals the full computation, and so does what every agent makes of its updates.
+//! Tests that a `Follower`'s incremental table, and the names that agents build from its updates, equal a full
+//! recomputation.
 
 use berth_proto::rpc::Portable as _;
 use proptest::prelude::*;
@@ -14,7 +15,7 @@ mod world;
 
 const DOMAIN: &str = "berth.example";
 
-/// An agent that can resume, and the version that its session last sent.
+/// A simulated agent that supports resuming, with the table version that its session last sent to it.
 #[derive(Default)]
 struct Agent {
     knows: wire::Names,
@@ -23,7 +24,7 @@ struct Agent {
 }
 
 impl Agent {
-    /// Returns the bytes of names that it received.
+    /// Sends the agent the update that brings it to `table`. Returns the number of bytes of names sent.
     fn hear(&mut self, table: &Table) -> usize {
         let update: Option<Update> = match self.told.replace(table.clone()) {
             Some(told) => table.since(&told),
@@ -42,7 +43,7 @@ impl Agent {
     }
 }
 
-/// The names from scratch, with the clients that proxies admit.
+/// Computes the expected DNS names from scratch, with the clients that proxies admit.
 fn expected(view: &Installation) -> wire::Names {
     let mut names = dns::Names::of(view).with_balancers(view, DOMAIN).whole();
     view.route53().add_news(&route53::Tables::default(), &view.scope().region, &mut names);
@@ -63,7 +64,8 @@ fn expected(view: &Installation) -> wire::Names {
     meaning(names)
 }
 
-/// Without order, and with each relay's rules replaced by the addresses that it admits.
+/// Normalises `names` for comparison: sorts the entries, and replaces each relay's rules with the addresses that it
+/// admits.
 fn meaning(mut names: wire::Names) -> wire::Names {
     let sets = std::mem::take(&mut names.sets);
     for relay in names.names.iter_mut().filter_map(|name| name.relay.as_mut()) {
@@ -114,7 +116,7 @@ proptest! {
             }
             let expected = expected(view);
             if dice.percent(30) {
-                // It reconnects to another controller.
+                // The agent reconnects to another controller.
                 agent.told = None;
                 agent.hear(&table);
             } else {

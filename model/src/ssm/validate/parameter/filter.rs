@@ -1,4 +1,4 @@
-//! Which parameters a list is to have.
+//! The filters of `DescribeParameters` and `GetParametersByPath`.
 
 use berth_proto::ssm::v1 as pb;
 
@@ -6,11 +6,12 @@ use super::validation;
 use crate::core::error::ApiError;
 use crate::ssm::parameter::{Parameter, ParameterVersion};
 
-/// What stands before the key of a tag.
+/// The prefix of a filter key that selects by tag, as in `tag:KEY`.
 const TAG: &str = "tag:";
 const LABEL: &str = "Label";
 
-/// The older form compares whole values, but for names, which may begin with one.
+/// Converts a legacy `ParametersFilter` to a `ParameterStringFilter`. Legacy filters match names by prefix, and other
+/// values exactly.
 pub(super) fn of_older_form(filter: &pb::ParametersFilter) -> pb::ParameterStringFilter {
     let option = if filter.key() == "Name" { "BeginsWith" } else { "Equals" };
     pb::ParameterStringFilter {
@@ -20,7 +21,7 @@ pub(super) fn of_older_form(filter: &pb::ParametersFilter) -> pb::ParameterStrin
     }
 }
 
-/// Refuses filters that DescribeParameters does not have.
+/// Rejects filters that `DescribeParameters` does not support.
 pub(super) fn check(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
     check_with(filters, |key, option| match key {
         "Name" => matches!(option, "" | "Equals" | "BeginsWith" | "Contains"),
@@ -30,17 +31,17 @@ pub(super) fn check(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiErro
     })
 }
 
-/// Refuses filters that GetParametersByPath does not have.
+/// Rejects filters that `GetParametersByPath` does not support.
 pub(super) fn check_of_path(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
     check_with(filters, |key, option| matches!((key, option), ("Type" | "KeyId" | LABEL, "" | "Equals")))
 }
 
-/// Whether a parameter passes all of them.
+/// Returns whether a parameter matches all of `filters`.
 pub(super) fn pass(filters: &[pb::ParameterStringFilter], parameter: &Parameter) -> bool {
     filters.iter().all(|filter| passes(filter, parameter))
 }
 
-/// The version with a label that is asked for.
+/// Returns the parameter version that has one of the labels in the `Label` filters.
 pub(super) fn labelled<'a>(
     filters: &[pb::ParameterStringFilter],
     parameter: &'a Parameter,

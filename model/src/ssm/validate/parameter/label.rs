@@ -1,4 +1,5 @@
-//! Labels: names that people give to versions of a parameter, to move them from one to the next.
+//! Validates requests on parameter labels: user-chosen names for parameter versions, which can be moved from one
+//! version to another.
 
 use std::sync::Arc;
 
@@ -13,28 +14,28 @@ use crate::ssm::parameter::{Parameter, ParameterVersion};
 use crate::state::State;
 use crate::validate::Decided;
 
-/// Source: SSM API, `ParameterLabel`.
+/// The maximum length of a label. Source: SSM API, `ParameterLabel`.
 const LENGTH: usize = 100;
 
-/// What LabelParameterVersion comes to.
+/// The result of `LabelParameterVersion`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Labelled {
-    /// The version.
+    /// The number of the version that was labelled.
     pub version: u64,
-    /// What cannot be a label.
+    /// The requested labels that are invalid and were not added.
     pub invalid: Vec<String>,
 }
 
-/// What UnlabelParameterVersion comes to.
+/// The result of `UnlabelParameterVersion`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unlabelled {
-    /// What the version had.
+    /// The labels that were removed from the version.
     pub removed: Vec<String>,
-    /// What it did not have.
+    /// The requested labels that the version did not have.
     pub invalid: Vec<String>,
 }
 
-/// LabelParameterVersion. What cannot be a label is told and left out; the others are given.
+/// Validates `LabelParameterVersion`. Invalid labels are skipped and listed in the result; the valid ones are added.
 pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<Labelled> {
     let known = find(request.name(), view)?;
     let version = match request.parameter_version {
@@ -48,7 +49,7 @@ pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<
     Ok((labelled, change(known, version, labels, Vec::new())))
 }
 
-/// UnlabelParameterVersion.
+/// Validates `UnlabelParameterVersion`.
 pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> Decided<Unlabelled> {
     let known = find(request.name(), view)?;
     let number = request.parameter_version.ok_or_else(|| {
@@ -63,14 +64,14 @@ pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> Dec
     Ok((Unlabelled { removed, invalid }, command))
 }
 
-/// Whether a version has room for these labels beside its own.
+/// Checks that adding `labels` keeps a parameter version within the limit on labels.
 pub(crate) fn check_room(known: &Parameter, version: u64, labels: &[String]) -> Result<(), ApiError> {
     let own = known.version(version).map(|version| version.labels.as_slice()).unwrap_or_default();
     let count = own.iter().filter(|label| !labels.contains(label)).count() + labels.len();
     if count <= LABELS_PER_PARAMETER_VERSION {
         return Ok(());
     }
-    // As the Systems Manager has it, without a blank between the sentences.
+    // The missing space between the two sentences matches the message of AWS Systems Manager.
     let text = format!(
         "A parameter version can have maximum {LABELS_PER_PARAMETER_VERSION} labels.Move one or more labels to another \
          version and try again."
@@ -89,7 +90,7 @@ fn change(
     changes.then(|| Command::LabelParameter(Box::new(change)))
 }
 
-/// A parameter by its name; these calls take no ARN.
+/// Looks up a parameter by name. The label operations do not accept ARNs.
 fn find<'a>(name: &str, view: &'a State) -> Result<&'a Arc<Parameter>, ApiError> {
     view.parameter(name).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))
 }
@@ -99,7 +100,7 @@ fn find_version(known: &Parameter, number: i64) -> Result<&ParameterVersion, Api
     found.ok_or_else(|| missing_version("version", &number.to_string(), &known.name))
 }
 
-/// The labels of a request, each once.
+/// Checks the lengths of a request's labels, and returns the labels without duplicates.
 fn parse(labels: &[String]) -> Result<Vec<String>, ApiError> {
     if labels.is_empty() || labels.iter().any(|label| label.is_empty() || label.len() > LENGTH) {
         let text = format!(

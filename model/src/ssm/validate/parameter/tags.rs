@@ -1,4 +1,5 @@
-//! Tags of parameters. The Systems Manager has calls for them that name any of its resources; here there is one kind.
+//! Validates requests on the tags of parameters. The tagging operations of Systems Manager take a resource type; Berth
+//! supports only `Parameter`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::validate::Accepted;
 
 const KIND: &str = "Parameter";
 
-/// AddTagsToResource.
+/// Validates `AddTagsToResource`.
 pub fn add(request: &pb::AddTagsToResourceRequest, view: &State) -> Accepted<()> {
     let known = find_tagged(request.resource_type(), request.resource_id(), view)?;
     let set = parse(&request.tags)?;
@@ -28,13 +29,13 @@ pub fn add(request: &pb::AddTagsToResourceRequest, view: &State) -> Accepted<()>
     Ok(((), change(known, set, Vec::new())))
 }
 
-/// RemoveTagsFromResource.
+/// Validates `RemoveTagsFromResource`.
 pub fn remove(request: &pb::RemoveTagsFromResourceRequest, view: &State) -> Accepted<()> {
     let known = find_tagged(request.resource_type(), request.resource_id(), view)?;
     Ok(((), change(known, BTreeMap::new(), request.tag_keys.clone())))
 }
 
-/// ListTagsForResource.
+/// Returns a parameter's tags for `ListTagsForResource`.
 pub fn list(request: &pb::ListTagsForResourceRequest, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let known = find_tagged(request.resource_type(), request.resource_id(), view)?;
     let tag =
@@ -42,7 +43,7 @@ pub fn list(request: &pb::ListTagsForResourceRequest, view: &State) -> Result<Ve
     Ok(known.tags.iter().map(tag).collect())
 }
 
-/// Tags of a request, by their keys.
+/// Validates the tags of a request and returns them as a map.
 pub(super) fn parse(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     let parsed = tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())));
     parsed.map_err(|refused| super::validation(refused.message))

@@ -1,4 +1,4 @@
-//! The texts, and which instance counts as the closest.
+//! Tests the texts of placement failures, and which instance counts as the closest match.
 
 use super::super::explain::gist;
 use super::super::{Reason, Refusal, Refusals};
@@ -8,7 +8,7 @@ use crate::ecs::placement::refusal::Refused;
 use crate::ecs::resource::Shortage;
 use crate::fixture::START;
 
-/// An instance and what is in the way on it.
+/// An instance number and the reasons why that instance rejects the task.
 type Row<'a> = (u128, &'a [Reason]);
 
 fn refusals(rows: &[Row<'_>]) -> Refusals {
@@ -89,14 +89,14 @@ fn draining_instances_are_no_candidates_of_a_call() {
 #[test]
 fn the_closest_is_the_one_that_lacks_the_least() {
     let rows: [(&[Row<'_>], u128); 5] = [
-        // The smaller gap.
+        // The instance with the smaller shortfall is closer.
         (&[(1, &[memory(1000, 10)]), (2, &[memory(1000, 900)])], 2),
-        // One thing rather than two.
+        // An instance with one rejection reason is closer than an instance with two.
         (&[(1, &[cpu(100, 99), memory(100, 99)]), (2, &[memory(1000, 0)])], 2),
-        // Something to wait for rather than something to repair.
+        // A temporary shortage is closer than a problem that an operator must fix.
         (&[(1, &[Reason::Attribute("gpu".into())]), (2, &[cpu(9, 0), memory(9, 0)])], 2),
         (&[(1, &[Reason::Disconnected]), (2, &[Reason::Attribute("gpu".into())])], 2),
-        // The lower id among equals.
+        // The lower instance id breaks a tie.
         (&[(2, &[memory(9, 1)]), (1, &[memory(9, 1)])], 1),
     ];
     for (rows, expected) in rows {

@@ -1,4 +1,4 @@
-//! Alarms that end a deployment, and those that ring already when it begins.
+//! Tests alarms that fail a deployment, and alarms that are already firing when it begins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::ecs::service::settings::{Alarms, DeploymentSettings};
 const ERRORS: &str = "errors";
 
 impl World {
-    /// Three tasks that run, and an alarm over two minutes that ends deployments.
+    /// Creates a service with three running tasks, and a deployment alarm that evaluates two one-minute periods and
+    /// triggers a rollback.
     fn with_alarm() -> Self {
         let mut world = Self::new(3);
         let (metric, statistic) = (Metric::new("Shop", ERRORS, []), Statistic::Sum);
@@ -44,7 +45,7 @@ impl World {
         world
     }
 
-    /// Lets so many seconds go by.
+    /// Runs the planner and the simulated agents for `seconds` seconds.
     fn go_on(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.settle();
@@ -102,7 +103,7 @@ fn what_may_be_the_remedy_is_not_taken_back_and_the_service_says_so() {
     world.go_on(1);
     world.deploy(|_| {});
     world.go_on(3);
-    // Well for a moment, and not any more: it is ignored for the whole of it.
+    // The alarm clears and fires again, but stays ignored for the whole deployment.
     world.ring(AlarmState::Ok);
     world.go_on(1);
     world.ring(AlarmState::Alarm);

@@ -1,4 +1,5 @@
-//! In any situation whatever: the bounds hold, plans are carried out as they are, and they come to an end.
+//! Property tests over random states: the deployment percentages hold, plans apply without rejection, and planning
+//! terminates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +20,8 @@ fn any_bounds(dice: &mut Dice) -> DeploymentBounds {
     percent(*dice.pick(&[0, 34, 50, 66, 100]), *dice.pick(&[100, 125, 150, 200]))
 }
 
-/// A service in the middle of anything: tasks of three deployments, of a fourth that is over, in every status.
+/// Generates a service in a random state, with tasks in any status from up to three live deployments and one that has
+/// ended.
 fn any_world(dice: &mut Dice) -> World {
     let mut world = World::with(dice.small(8), any_bounds(dice));
     let checked = dice.percent(30);
@@ -78,7 +80,7 @@ fn add_task(world: &mut World, number: u128, dice: &mut Dice) {
     world.wait(Duration::from_millis(dice.below(1500)));
 }
 
-/// Healthy tasks, as an outsider would count them: of deployments that there are, on instances that answer.
+/// Counts healthy tasks independently of the planner. Only tasks of existing deployments on connected instances count.
 fn healthy(world: &World) -> u32 {
     let is_healthy = |task: &&&Task| {
         let instance = world.machine.state.instance(task.instance).expect("tasks are on instances");
@@ -99,7 +101,7 @@ fn healthy(world: &World) -> u32 {
     u32::try_from(world.wanted().iter().filter(is_healthy).count()).expect("it fits")
 }
 
-/// PENDING and RUNNING tasks on instances that answer.
+/// Counts the PENDING and RUNNING tasks on connected instances.
 fn occupied(world: &World) -> u32 {
     let tasks = world.machine.state.tasks();
     let there = tasks.filter(|task| {
@@ -124,7 +126,8 @@ fn stopped(plan: &Plan) -> BTreeSet<TaskId> {
     stops.flatten().collect()
 }
 
-/// Plans and carries it out; whether there was nothing to do. No plan may leave the bounds.
+/// Runs and applies one plan, and checks that it respects the minimum and maximum percentages. Returns whether the plan
+/// was empty.
 pub(super) fn step_within_bounds(world: &mut World) -> Result<bool, TestCaseError> {
     let service = world.service().clone();
     let (floor, ceiling) =
@@ -168,7 +171,7 @@ proptest! {
     fn gets_any_service_to_where_it_should_be(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut world = any_world(&mut dice);
-        // Nothing is in the way any more, and the bounds allow to move.
+        // Restore all instances, and choose percentages that allow the deployment to progress.
         for number in 1..=6 {
             world.set_connected(number, true);
             world.set_status(number, InstanceStatus::Active);
@@ -188,7 +191,8 @@ proptest! {
             if is_idle && wake.is_none() {
                 break;
             }
-            // Only as far as it asks: a wake that is missing shows as a service that never gets there.
+            // Advance time only to the requested wake-up, so that a missing wake-up shows as a service that never
+            // becomes steady.
             now = wake.unwrap_or(now).max(now);
             world.machine.now = now;
         }

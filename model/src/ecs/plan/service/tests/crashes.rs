@@ -1,4 +1,4 @@
-//! Crash loops: slowed down, never given up, and nobody else's business.
+//! Tests crash loops: replacements back off but never stop, and other tasks are not delayed.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ fn a_deployment_in_a_crash_loop_is_not_called_complete_between_two_crashes() {
         world.wait(Duration::from_secs(20));
     }
     let completions = world.messages().iter().filter(|message| message.contains("completed")).count();
-    // The first crash came after it was healthy; the loop only showed afterwards.
+    // The one completion is from before the first crash, when the task was healthy and no loop was visible yet.
     assert_eq!(completions, 1);
     world.settle();
     world.obey();

@@ -1,4 +1,5 @@
-//! DAEMON services: one task on every matching instance, first to start and last to stop.
+//! Tests DAEMON services, which run one task on every matching instance and are the first to start and the last to
+//! stop.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn spec() -> Wire<pb::Service> {
     })
 }
 
-/// A daemon `web` in a cluster of three instances.
+/// Creates the DAEMON service `web` in a cluster of three instances.
 fn world(bounds: DeploymentBounds) -> World {
     let mut machine = Machine::new();
     for number in 1..=3 {
@@ -160,7 +161,7 @@ fn a_crashed_task_waits_and_the_others_do_not() {
     assert_eq!(world.wanted_on(7), 1, "a new instance does not");
 }
 
-/// Whom the placer would choose for a task of the service `app`, or why nobody.
+/// Returns the instance that the placer would choose for a task of the service `app`, or the rejection reasons.
 fn place_app(view: &State, cpu_units: u32) -> Result<InstanceId, Vec<Reason>> {
     let (key, cluster) = (service_key("app"), ClusterName::new(CLUSTER));
     let (rules, leaving) = (PlacementRules::default(), std::collections::BTreeSet::new());
@@ -196,7 +197,7 @@ fn is_the_first_on_an_instance_and_its_resources_are_kept() {
     assert_eq!(world.wanted_on(9), 1);
     assert_eq!(place_app(&world.machine.state, 900), Ok(InstanceId::new(9)));
 
-    // While its task is being replaced nobody takes its place.
+    // While the daemon's task is being replaced, other tasks cannot take its resources.
     let id = world.wanted().iter().find(|task| task.instance == InstanceId::new(9)).expect("it is there").id;
     world.machine.run(id);
     world.machine.must(Command::StopTasks(StopTasks {

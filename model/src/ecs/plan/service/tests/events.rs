@@ -1,4 +1,4 @@
-//! Events about placement.
+//! Tests the service events about placement failures.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The health check grace period and the circuit breaker.
+//! Tests how the health check grace period interacts with the circuit breaker.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Instances whose container runtime or proxy hangs.
+//! Tests services on instances whose container runtime or proxy hangs.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ impl World {
         self.machine.must(Command::SetInstanceHealth(InstanceId::new(instance), checks));
     }
 
-    /// Runs for a minute in which instance 1 can neither start nor stop a container.
+    /// Simulates a minute during which instance 1 can neither start nor stop a container.
     fn run_with_hung_runtime(&mut self) {
         for _ in 0..60 {
             self.step();

@@ -1,4 +1,4 @@
-//! From creation to deletion.
+//! Tests the lifecycle of a service, from creation to deletion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Lost instances: their tasks are absent, not over.
+//! Tests lost instances, whose tasks count as absent but not as stopped.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::ecs::view::task_count::{self, Tally};
 use crate::fixture::{definition, task};
 
 impl World {
-    /// How many tasks the service is shown to have: running, pending and lost. Its cluster has no others.
+    /// Returns the service's reported running, pending and lost task counts. Also checks them against the cluster's,
+    /// which has no other tasks.
     pub(super) fn shown(&self) -> (u32, u32, u32) {
         let state = &self.machine.state;
         let service: Tally = task_count::of_service(state, self.service()).into_values().sum();
@@ -19,7 +20,8 @@ impl World {
         (service.running, service.pending, service.lost)
     }
 
-    /// Time goes by: whatever happens after this is not at the same moment.
+    /// Disconnects an instance. Advances time by a second first, so that the loss has a later timestamp than earlier
+    /// events.
     pub(super) fn lose(&mut self, instance: u128) {
         self.wait(Duration::from_secs(1));
         self.set_connected(instance, false);
@@ -129,7 +131,7 @@ fn a_lost_task_that_has_a_successor_does_not_stand_in_for_one_that_crashes() {
     let crashed = world.wanted().iter().find(|task| task.instance != InstanceId::new(1)).expect("it is").id;
     world.machine.end(crashed);
     assert_eq!(world.shown(), (5, 0, 1));
-    // The next host takes a successor with it, or not: one place each is vacant, for a moment.
+    // Lose a second host. Whether or not it ran a replacement, its tasks count as running until they are replaced.
     world.come_to_rest();
     world.lose(2);
     assert_eq!(world.shown().0, 6);

@@ -1,4 +1,4 @@
-//! Services with capacity provider strategies: where their tasks run, and how they move between providers.
+//! Tests services with capacity provider strategies: where their tasks run, and how they move between providers.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::state::invariant;
 
 mod waiting;
 
-/// Provider, base and weight.
+/// A capacity provider strategy, as `(provider, base, weight)` items.
 type Items<'a> = &'a [(&'a str, i32, i32)];
 
 fn strategy(items: Items<'_>) -> Vec<pb::CapacityProviderStrategyItem> {
@@ -41,7 +41,8 @@ fn spec(items: Items<'_>) -> Wire<pb::Service> {
 }
 
 impl World {
-    /// No hosts. The providers `a` and `b` have managed scaling and groups, and `fixed` has neither.
+    /// Creates a service in a cluster without hosts. The capacity providers `a` and `b` have managed scaling and Auto
+    /// Scaling groups, and `fixed` has neither.
     fn provided(desired: u32, items: Items<'_>) -> Self {
         Self::provided_with(desired, items, |_| {})
     }
@@ -76,7 +77,7 @@ impl World {
         Self { machine, ids: Ids::from_seed(1), policy: Policy::default(), definitions: 1 }
     }
 
-    /// Adds a host with room for so many tasks. An empty name means no provider.
+    /// Adds a host with room for `tasks` tasks. An empty `provider` means no capacity provider.
     fn host(&mut self, number: u128, provider: &str, tasks: u32) {
         let mut host = instance(number, "zone", tasks * 100, tasks * 100);
         host.attributes.put(fargate::SHARED, None);
@@ -86,7 +87,7 @@ impl World {
         self.machine.register(host);
     }
 
-    /// Lets a minute pass, in which the agents obey. Unlike `come_to_rest`, it allows tasks to be left waiting.
+    /// Runs the planner and the simulated agents for a minute. Unlike `come_to_rest`, it allows tasks to remain queued.
     fn pass(&mut self) {
         for _ in 0..30 {
             self.settle();
@@ -97,7 +98,7 @@ impl World {
         assert_eq!(invariant::check(&self.machine.state), Vec::<String>::new());
     }
 
-    /// The running tasks of each provider, after checking that they are on its hosts.
+    /// Counts the running tasks of each capacity provider, and checks that each task is on a host of its provider.
     fn running_in<const N: usize>(&self, providers: [&str; N]) -> [usize; N] {
         let running: Vec<_> = self.wanted().into_iter().filter(|task| task.is_running()).collect();
         for task in running.iter().filter(|task| task.pool().is_some()) {

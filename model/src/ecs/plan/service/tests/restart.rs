@@ -1,4 +1,4 @@
-//! Restart policies: which tasks are replaced after they exit.
+//! Tests restart policies: which tasks are replaced after they exit.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -6,7 +6,7 @@ use super::World;
 use crate::core::wire::Wire;
 use crate::ecs::task::{Stop, StopCode, TaskStatus};
 
-/// How many tasks run in all when they exit with these codes in turn, and how many are still wanted.
+/// Lets successive tasks exit with `codes`. Returns how many tasks ran in total, and how many should still be running.
 fn runs(max_attempts: Option<i32>, codes: &[Option<i32>]) -> (usize, usize) {
     let mut world = World::new(1);
     let restart_policy = Some(pb::ServiceRestartPolicy { only_on_failure: Some(true), max_attempts });

@@ -1,4 +1,4 @@
-//! Service deployments whose way back fails as well, and the stage at which one ends.
+//! Tests rollbacks that fail too, and the stage at which a service deployment ends.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ impl World {
         self.service().primary().expect("it has one").id
     }
 
-    /// Lets every task of every deployment fail, as often as it takes for the service deployment to end.
+    /// Fails every task of every deployment, repeatedly, until the service deployment ends.
     fn fail_everything(&mut self) {
         for _ in 0..60 {
             self.settle();
@@ -42,7 +42,7 @@ fn a_way_back_on_which_tasks_fail_as_well_is_a_failed_one() {
     let said = format!("(service web) rollback to deployment {good} failed: tasks failed to start.");
     assert!(world.messages().contains(&said.as_str()), "{:?}", world.messages());
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Failed));
-    // What failed may have been the weather: the last good revision is tried for as long as it takes.
+    // The failures may have been transient, so the last good revision is retried indefinitely.
     world.come_to_rest();
     assert_eq!(world.of(good).len(), 2);
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Completed));

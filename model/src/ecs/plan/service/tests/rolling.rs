@@ -1,4 +1,4 @@
-//! Deployments, DRAINING instances and unhealthy tasks: replacing within bounds.
+//! Tests that deployments, DRAINING instances and failed health checks replace tasks within the deployment percentages.
 
 use std::time::Duration;
 

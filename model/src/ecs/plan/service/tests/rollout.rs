@@ -1,4 +1,5 @@
-//! Service deployments: the circuit breaker, the way back, hooks, early success, and what can never succeed.
+//! Tests service deployments: the circuit breaker, rollbacks, hooks, early success, and deployments that can never
+//! succeed.
 
 use std::time::Duration;
 
@@ -36,13 +37,13 @@ impl World {
         self.service().records.deployments.back().expect("there was one")
     }
 
-    /// The tasks of a deployment that should run.
+    /// Returns the ids of the deployment's tasks with desired status RUNNING.
     pub(super) fn of(&self, id: DeploymentId) -> Vec<TaskId> {
         let wanted = self.wanted();
         wanted.into_iter().filter(|task| task.deployment() == Some(id)).map(|task| task.id).collect()
     }
 
-    /// Every task of a deployment that was started fails for want of its image, as often as it takes.
+    /// Fails all tasks of a deployment with an image pull error, `rounds` times in a row.
     fn fail_to_pull(&mut self, id: DeploymentId, rounds: usize) {
         for _ in 0..rounds {
             self.settle();

@@ -1,4 +1,4 @@
-//! Listener rules follow the tasks through strategy changes, rollbacks and edits.
+//! Tests that listener rules keep pointing at a service's tasks through strategy changes, rollbacks and manual edits.
 
 use std::time::Duration;
 
@@ -20,20 +20,22 @@ use crate::validate::Admission;
 
 const PAUSE: Duration = Duration::from_secs(4);
 const CANARY: Steps = Steps::Canary { share: 300, pause: PAUSE };
-/// Enough for any deployment of these tests.
+/// The simulated time in which any deployment in these tests finishes.
 const SETTLE_SECONDS: u32 = 30;
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
-    /// A deployment with both target groups; `None` is ROLLING.
+    /// Deploys with both target groups. `None` selects the ROLLING strategy.
     Deploy(Option<Steps>),
-    /// A rolling deployment with only this target group.
+    /// Starts a rolling deployment with only the target group at this index.
     Single(usize),
     Stop(StopKind),
     RollBack,
-    /// Sets the default rule of a listener, which is created if necessary: weights of blue, green and an unrelated group.
+    /// Sets the default rule of the listener with this id, creating the listener if necessary. The weights are for
+    /// blue, green and an unrelated target group.
     Listen(u16, [i32; 3]),
-    /// The same for a rule of the first listener.
+    /// Sets the first listener's rule with this priority. The weights are for blue, green and an unrelated target
+    /// group.
     Rule(u32, [i32; 3]),
     DeleteListener(u16),
     Crash,
@@ -41,7 +43,7 @@ enum Action {
 }
 
 impl World {
-    /// A rolling service in the blue group, to which two listeners forward.
+    /// Creates a service with rolling deployments in the blue target group, to which two listeners forward.
     fn exposed() -> Self {
         let mut world = Self::balanced(Steps::AtOnce);
         let group = TargetGroup { name: "unrelated".to_owned(), id: 3, ..TargetGroup::default() };
@@ -153,7 +155,7 @@ impl World {
         &self.machine.state.elb().balancers().next().expect("created").listeners
     }
 
-    /// The groups of the service that get traffic and have no healthy task.
+    /// Returns the service's target groups that receive traffic but have no healthy task.
     fn empty_routes(&self) -> Vec<&str> {
         let is_served = |group: &str| {
             let healthy = self.wanted().into_iter().filter(|task| task.standing == Some(Standing::Healthy));
@@ -164,7 +166,7 @@ impl World {
         used.map(|(group, _)| group).filter(|group| !is_served(group)).collect()
     }
 
-    /// Does something, and checks every second afterwards that no request would fail.
+    /// Performs `action`, then checks once per second for `seconds` seconds that no request would fail.
     fn without_outage(&mut self, action: Action, seconds: u32) {
         self.act(action);
         for _ in 0..seconds {
@@ -173,8 +175,8 @@ impl World {
         }
     }
 
-    /// Whether a user can expect the action to keep the service reachable. Once the service has a single target group,
-    /// the other is not its own any more; and the first revision of the fixture has no load balancer at all.
+    /// Returns whether a user can expect the service to stay reachable after `action`. A service with a single target
+    /// group does not own the other group, and the fixture's first revision has no load balancer at all.
     fn allows(&self, action: Action) -> bool {
         let service = self.service();
         let owns = |at: usize| service.target_groups().any(|group| group == self.groups()[at]);

@@ -1,4 +1,4 @@
-//! Deployments that move traffic between two target groups.
+//! Tests deployments that shift traffic between two target groups.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::elbv2::{Command as Change, Listener, LoadBalancer, Standing, Standing
 const MINUTE: Duration = Duration::from_secs(60);
 
 impl World {
-    /// Three tasks behind a load balancer, whose deployments move traffic by these steps and bake for a minute.
+    /// Creates a service of three tasks behind a load balancer. Its deployments shift traffic by `steps` and bake for a
+    /// minute.
     pub(super) fn balanced(steps: Steps) -> Self {
         let mut world = Self::new(3);
         for (name, id) in [("blue", 1), ("green", 2)] {
@@ -85,14 +86,15 @@ impl World {
         ["blue", "green"].map(arn)
     }
 
-    /// The default rule of a listener: the first is for everybody, the second for tests.
+    /// Returns the ARN of a listener's default rule. Listener 0 carries production traffic, and listener 1 test
+    /// traffic.
     pub(super) fn rule(&self, listener: usize) -> String {
         let balancer = self.machine.state.elb().balancers().next().expect("made");
         let listener = &balancer.listeners[listener];
         balancer.rule_arn(listener, listener.id, self.machine.state.scope())
     }
 
-    /// How much the second group gets of requests and of tests, in thousandths.
+    /// Returns the second target group's share of production traffic and of test traffic, in thousandths.
     pub(super) fn shares(&self) -> [u32; 2] {
         let groups = self.groups();
         let of = |listener| {
@@ -107,7 +109,8 @@ impl World {
         revision.balancers().next().map(|(_, group)| group.to_owned()).unwrap_or_default()
     }
 
-    /// Somebody changes the rule for everybody.
+    /// Simulates a user who edits the production rule to send `share` thousandths of the traffic to the second target
+    /// group.
     pub(super) fn divide(&mut self, share: u32) {
         let groups = self.groups();
         let mut weights = weight::Weights::new(&self.machine.state);
@@ -115,7 +118,8 @@ impl World {
         weights.commands().into_iter().for_each(|command| drop(self.machine.must(command)));
     }
 
-    /// Seconds go by in which proxies find healthy whatever runs. Gives the fewest healthy tasks that the revision with the traffic had.
+    /// Simulates `seconds` seconds in which the proxies report every running task as healthy. Returns the lowest number
+    /// of healthy tasks seen in the target group with most of the traffic.
     pub(super) fn serve(&mut self, seconds: u32) -> usize {
         let mut fewest = usize::MAX;
         for _ in 0..seconds {
@@ -139,7 +143,7 @@ impl World {
         fewest
     }
 
-    /// Whoever comes by the name of the service sees the same shares as who comes over its load balancer.
+    /// Checks that clients that connect by service name get the same traffic split as clients of the load balancer.
     fn check_names(&self) {
         let Some(division) = self.service().division() else { return };
         let group = self.group_of(division.next);
@@ -176,7 +180,7 @@ fn ten_deployments_take_turns_with_the_groups_and_somebody_serves_all_the_time()
         let share = if groups[round] == world.groups()[1] { 1_000 } else { 0 };
         assert_eq!(world.shares(), [share; 2], "both rules lead there");
     }
-    // The tasks of before had no group, and what has all the traffic is not free.
+    // The initial tasks had no target group. After that, each deployment takes the group that has no traffic.
     let alternate = groups.windows(2).all(|two| two[0] != two[1]);
     assert!(alternate, "{groups:?}");
 }
@@ -192,7 +196,7 @@ fn a_canary_gets_its_share_for_its_time_and_then_everything() {
     let moved = |world: &World| world.shares()[0].abs_diff(busy);
     assert_eq!((moved(&world), world.record().stage), (50, Stage::ProductionTrafficShift));
     assert_eq!(world.wanted().len(), 6);
-    // Who still has most of the traffic is looked after.
+    // A crashed task of the old revision, which still has most of the traffic, is replaced.
     let old = world.service().deployments[1].id;
     let crashed = world.of(old)[0];
     world.machine.end(crashed);

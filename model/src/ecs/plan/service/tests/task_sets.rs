@@ -1,4 +1,4 @@
-//! Services that are deployed with task sets.
+//! Tests services that are deployed with task sets.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which requests are rejected, and what the other operations can see of a daemon.
+//! Tests which daemon requests are rejected, and how daemons appear to other ECS operations.
 
 use berth_proto::ecs::v1 as pb;
 use serde_json::{Value as Json, json};

@@ -1,4 +1,4 @@
-//! Where daemon tasks run, what waits for them, and how deployments replace them.
+//! Tests where daemon tasks run, when other tasks wait for them, and how deployments replace them.
 
 use serde_json::json;
 
@@ -14,7 +14,7 @@ impl World {
         self.running().iter().filter(|(_, own)| *own == revision).count()
     }
 
-    /// Creates a service of one task.
+    /// Creates the service `web` with one task.
     fn add_web(&mut self) {
         let web = fixture::definition("web", 1, 100, 100);
         self.machine.define(&web);
@@ -153,7 +153,7 @@ fn a_rollback_restores_every_setting_and_a_deleted_definition() {
     let mut world = World::new(&["a", "b"]);
     world.create(json!({"enableExecuteCommand": true})).unwrap();
     world.run(10);
-    // Terraform deletes the old revision first.
+    // Terraform deletes the old task definition revision before it registers the new one.
     world.delete_definition("logs:1").unwrap();
     world.broken = Some(world.register(json!({})).unwrap().revision);
     world.update(json!({"capacityProviderArns": ["b"], "critical": false})).unwrap();

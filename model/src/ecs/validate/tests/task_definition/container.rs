@@ -1,4 +1,4 @@
-//! What holds of containers: dependencies and ranges.
+//! Tests of the validation rules for container definitions: dependencies, Linux parameters and value ranges.
 
 use serde_json::{Value as Json, json};
 

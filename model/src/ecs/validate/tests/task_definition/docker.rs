@@ -1,4 +1,4 @@
-//! `dockerOptions` in RegisterTaskDefinition.
+//! Tests of the validation of `dockerOptions` in RegisterTaskDefinition.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What Fargate refuses, and the limits of the whole.
+//! Tests of the task definition settings that Fargate rejects, and of the limits on a task definition as a whole.
 
 use serde_json::{Value as Json, json};
 

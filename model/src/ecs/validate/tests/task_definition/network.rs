@@ -1,4 +1,4 @@
-//! Network modes and volumes.
+//! Tests of the validation rules for the network modes and volumes of a task definition.
 
 use serde_json::{Value as Json, json};
 

@@ -1,4 +1,5 @@
-//! Random changes to everything that DNS names depend on. They go straight into the tables, to reach many states quickly.
+//! Generates random changes to everything that DNS names depend on. The changes are written directly to the state's
+//! tables, to reach many states quickly.
 
 use core::net::Ipv4Addr;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ pub(super) struct World {
     definition: TaskDefinition,
 }
 
-/// All addresses that tasks can have. No two tasks share one.
+/// Returns all addresses that tasks can have. No two tasks share an address.
 pub(super) fn addresses() -> impl Iterator<Item = Ipv4Addr> {
     (0..TASKS).flat_map(|task| [[10, 0, 1, task], [100, 64, task % 2, task]]).map(Ipv4Addr::from)
 }
@@ -43,7 +44,7 @@ fn block(text: &str) -> Block {
     text.parse().expect("a block")
 }
 
-/// The id or the name of a security group, which may not exist.
+/// Returns a random security group id or name. The group may not exist.
 fn group(dice: &mut Dice) -> String {
     format!("{}{}", dice.pick(&["sg-", "group"]), dice.below(GROUPS))
 }
@@ -84,7 +85,8 @@ impl World {
         world
     }
 
-    /// Service Connect services whose tasks are all in one group, which admits itself.
+    /// Creates a world of Service Connect services whose tasks are all in one security group, which allows traffic from
+    /// its own members.
     pub(super) fn of_one_group(services: u64, tasks: u64) -> Self {
         let mut world = Self::new();
         let ingress = vec![Rule::new(Protocol::Tcp, None, Peer::Group("sg-0".to_owned()))];
@@ -133,7 +135,8 @@ impl World {
         self.rebuild_index();
     }
 
-    /// Rebuilding touches every task, which would hide a missed dependency; so only its result is taken.
+    /// Rebuilds the index on a copy of the state and takes only the index. Rebuilding in place touches every task,
+    /// which would hide a dependency that the follower misses.
     fn rebuild_index(&mut self) {
         let mut copy = self.state.clone();
         copy.rebuild_index();
@@ -254,7 +257,8 @@ impl World {
     fn change_host(&mut self, dice: &mut Dice) {
         let mut host = fixture::instance((dice.below(HOSTS) + 1).into(), "a", 1024, 1024);
         host.connected = dice.percent(70);
-        // The first is in the VPC's block, which changes what a rule with that block means.
+        // The first address is inside the VPC's CIDR block, which changes the clients that a rule with that block
+        // matches.
         host.address = Some((*dice.pick(&[[10, 0, 9, 1], [192, 168, 0, 1], [192, 168, 0, 2]])).into());
         self.state.put_instance(host);
     }

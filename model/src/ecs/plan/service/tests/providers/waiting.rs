@@ -1,4 +1,4 @@
-//! Tasks of services that wait in PROVISIONING for a host.
+//! Tests service tasks that wait in PROVISIONING for a host.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::volume::{Claim, Source};
 const A: super::Items<'static> = &[("a", 0, 1)];
 
 impl World {
-    /// How many tasks a group is asked to make room for.
+    /// Returns the number of queued tasks for which an Auto Scaling group must add capacity.
     fn demand_on(&self, group: &str, cluster: &str) -> usize {
         let state = &self.machine.state;
         capacity_provider::waiting(state, state.asg().group(group).expect("it exists"), &cluster.into()).len()

@@ -1,4 +1,4 @@
-//! Lifecycle hooks of service deployments.
+//! Tests the lifecycle hooks of service deployments.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn migration() -> DeploymentSettings {
     hook(HookTarget::Task { definition: None, overrides: None }, Stage::PreScaleUp)
 }
 
-/// Ends the task of the hook that is under way with an exit code.
+/// Makes the task of the current lifecycle hook exit with `exit_code`, and returns the task's id.
 fn finish_hook(world: &mut World, exit_code: i32) -> TaskId {
     let task = world.record().hooks.last().and_then(|run| run.task).expect("a hook runs a task");
     world.machine.run(task);
