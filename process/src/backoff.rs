@@ -1,12 +1,12 @@
-//! How long to wait before trying again: the one retry delay of the project.
+//! Exponential backoff, the only implementation of retry delays in the project.
 
 use std::time::Duration;
 
 use crate::entropy::Entropy;
 
-/// Exponential delays with full jitter: the n-th delay is anywhere between zero and `base` doubled n times, and
-/// never above `cap`. Spreading over the whole range is what keeps a few thousand agents that lost the same
-/// controller from coming back in the same instant.
+/// Exponential backoff with full jitter: the n-th delay is uniformly random between zero and `base` doubled n times,
+/// and never above `cap`. Jitter over the whole range keeps thousands of agents that lost the same controller from
+/// reconnecting at the same instant.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     base: Duration,
@@ -15,18 +15,18 @@ pub struct Backoff {
     attempts: u32,
 }
 
-/// Doubling stops here; 2^20 times any base worth using is above any cap worth using.
+/// The maximum number of doublings. 2^20 times any realistic base exceeds any realistic cap.
 const DOUBLINGS_MAX: u32 = 20;
 
 // === impl Backoff ===
 
 impl Backoff {
-    /// Delays that start around `base` and stay within `cap`.
+    /// Creates a backoff whose first delay is at most `base` and whose delays never exceed `cap`.
     pub fn new(base: Duration, cap: Duration, entropy: Entropy) -> Self {
         Self { base: base.min(cap), cap, entropy, attempts: 0 }
     }
 
-    /// The delay before the next attempt.
+    /// Returns the delay before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
         let doubled = self.base.saturating_mul(1 << self.attempts.min(DOUBLINGS_MAX));
         self.attempts = self.attempts.saturating_add(1);
@@ -34,7 +34,7 @@ impl Backoff {
         Duration::from_micros(self.entropy.below(ceiling_us.saturating_add(1)))
     }
 
-    /// The last attempt succeeded: the next delay starts from `base` again.
+    /// Resets the backoff after a successful attempt, so that the next delay starts from `base` again.
     pub fn reset(&mut self) {
         self.attempts = 0;
     }

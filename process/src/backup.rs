@@ -1,12 +1,12 @@
-//! A backup as a file: what it is of in a line that people can read, then the state of a cluster.
+//! The backup file format: a version line, a human-readable JSON header line, and then the state of the installation.
 //!
 //! ```text
 //! BERTH BACKUP 1
 //! {"clusterId":"…","takenAtMs":…,"sha256":"…"}
-//! the state, to the end
+//! the state, up to the end of the file
 //! ```
 //!
-//! A backup with images has version 2. Its header gives the length of the state, and [`Blobs`] follow it.
+//! A backup with images has version 2. Its header gives the length of the state, and [`Blobs`] follow the state.
 
 use std::io::{self, BufRead, Read as _};
 
@@ -17,75 +17,72 @@ mod blobs;
 
 pub use blobs::{Blobs, blob_head, end};
 
-/// What a backup says of itself. Members are only ever added.
+/// The metadata of a backup. Fields may be added, but never renamed or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Header {
-    /// Whose state it is.
+    /// The id of the installation that was backed up.
     pub cluster_id: String,
-    /// Where that is.
+    /// The installation's home region.
     pub region: String,
-    /// The account in its ARNs.
+    /// The account id in the installation's ARNs.
     pub account: String,
-    /// How often the cluster was begun again from what was left of it.
+    /// The number of times that the installation has been restored from a backup or recovered from one controller.
     pub generation: u64,
-    /// When it was taken, in milliseconds since 1970.
+    /// When the backup was taken, in milliseconds since the Unix epoch.
     pub taken_at_ms: i64,
     /// The revision of the state.
     pub revision: u64,
-    /// The version of the controller that wrote it.
+    /// The version of the controller that wrote the backup.
     pub version: String,
-    /// Clusters in it.
+    /// The number of ECS clusters in the backup.
     pub clusters: u64,
-    /// Active services in it.
+    /// The number of active services in the backup.
     pub services: u64,
-    /// Tasks in it that ran.
+    /// The number of tasks that were running when the backup was taken.
     pub running_tasks: u64,
-    /// Registered instances in it.
+    /// The number of registered container instances in the backup.
     pub instances: u64,
-    /// Blobs that the state references: the content of images and S3 objects.
+    /// The number of blobs that the state references. Blobs hold the content of images and S3 objects.
     pub blobs: u64,
-    /// Their total size.
+    /// The total size of the referenced blobs.
     pub blob_bytes: u64,
-    /// Whether they follow the state.
+    /// Whether the file contains the blobs after the state.
     pub includes_images: bool,
-    /// The length of the state.
+    /// The length of the encoded state.
     pub state_bytes: u64,
-    /// Of the state, in hexadecimal digits.
+    /// The SHA-256 of the encoded state, in hexadecimal.
     pub sha256: String,
 }
 
-/// Why bytes are not a backup.
+/// An error in reading a backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// They do not begin like one.
     #[error("it is not a Berth backup: it does not begin with `BERTH BACKUP`")]
     Foreign,
-    /// A later Berth wrote them.
+    /// The backup was written by a later release of Berth.
     #[error(
         "it has format version {0}, but this release reads versions 1 and 2: restore it with a newer release"
     )]
     Version(String),
-    /// The second line is not what it should be.
+    /// The JSON header line is missing or invalid.
     #[error("it is damaged: its metadata cannot be read")]
     Description,
-    /// The end is missing, or bytes have changed.
     #[error("it is damaged or truncated: checksum mismatch")]
     Checksum,
-    /// Reading failed.
     #[error("it cannot be read: {0}")]
     Read(String),
 }
 
 const MAGIC: &str = "BERTH BACKUP ";
-/// Without images, a backup stays readable for releases that do not know them.
+/// The format version of a backup without images, which releases that predate image backups can still read.
 const VERSION: &str = "1";
 const VERSION_WITH_IMAGES: &str = "2";
 
-/// Longer lines are not ours.
+/// The maximum length of a text line in a backup. A longer line makes the file invalid.
 const LINE_BYTES: u64 = 64 << 10;
 
-/// What comes before the bytes of a state.
+/// Returns the version line and header line that precede `state` in a backup. Fills in the state's checksum and length.
 #[must_use]
 pub fn head(header: Header, state: &[u8]) -> Vec<u8> {
     let header = Header { sha256: checksum(state), state_bytes: state.len() as u64, ..header };
@@ -94,7 +91,7 @@ pub fn head(header: Header, state: &[u8]) -> Vec<u8> {
     format!("{MAGIC}{version}\n{line}\n").into_bytes()
 }
 
-/// What a backup in memory says of itself, and the state in it. Everything is checked.
+/// Parses an in-memory backup and returns its header and state. Verifies the checksums of the state and of all blobs.
 pub fn read(bytes: &[u8]) -> Result<(Header, &[u8]), Error> {
     let mut rest = bytes;
     let header = read_header(&mut rest)?;
@@ -106,7 +103,8 @@ pub fn read(bytes: &[u8]) -> Result<(Header, &[u8]), Error> {
     Ok((header, state))
 }
 
-/// The header and the checked state of a backup of any size, and its blobs, which are yet to be read.
+/// Opens a backup as a stream. Returns the header, the verified state, and a reader for the blobs, which have not been
+/// read yet.
 pub fn open<R: BufRead>(mut input: R) -> Result<(Header, Vec<u8>, Blobs<R>), Error> {
     let (header, mut state) = (read_header(&mut input)?, Vec::new());
     let length = if header.includes_images { header.state_bytes } else { u64::MAX };
@@ -135,14 +133,14 @@ fn check(header: &Header, state: &[u8]) -> Result<(), Error> {
     if header.sha256 == checksum(state) { Ok(()) } else { Err(Error::Checksum) }
 }
 
-/// None unless a line of text follows.
+/// Reads one line. Returns `None` unless it is valid UTF-8 and ends with a newline within `LINE_BYTES`.
 fn read_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     let mut line = Vec::new();
     input.take(LINE_BYTES).read_until(b'\n', &mut line)?;
     Ok(line.pop().filter(|last| *last == b'\n').and_then(|_| String::from_utf8(line).ok()))
 }
 
-/// SHA-256 as text.
+/// Returns the SHA-256 of `state` in hexadecimal.
 pub fn checksum(state: &[u8]) -> String {
     hex(digest(&SHA256, state).as_ref())
 }

@@ -1,17 +1,17 @@
-//! A bound on how often something happens: a bucket that fills at a steady rate, out of which every event takes one.
+//! A token bucket rate limiter: the bucket refills at a steady rate, and each event takes one token.
 
 use tokio::time::Instant;
 
-/// How fast a bucket fills, and how much it holds.
+/// The refill rate and capacity of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rate {
-    /// Events a second, in the long run.
+    /// The sustained rate, in events per second.
     pub a_second: f64,
-    /// Events at once, after a pause.
+    /// The bucket's capacity: the number of events allowed at once after an idle period.
     pub burst: f64,
 }
 
-/// A bucket. It is full at first.
+/// A token bucket, which starts full.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket {
     left: f64,
@@ -21,13 +21,13 @@ pub struct Bucket {
 // === impl Bucket ===
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     #[must_use]
     pub fn full(rate: Rate) -> Self {
         Self { left: rate.burst, filled_at: Instant::now() }
     }
 
-    /// Takes one out; false when there is none.
+    /// Takes one token. Returns false if the bucket is empty.
     pub fn take(&mut self, rate: Rate) -> bool {
         self.fill(rate);
         if self.left < 1.0 {
@@ -37,7 +37,7 @@ impl Bucket {
         true
     }
 
-    /// Whether it is as if nothing had ever been taken.
+    /// Returns whether the bucket has refilled completely, so that it is equivalent to a new one.
     pub fn is_full(&mut self, rate: Rate) -> bool {
         self.fill(rate);
         self.left >= rate.burst

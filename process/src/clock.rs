@@ -1,7 +1,7 @@
-//! The wall clock, and the only place that reads it.
+//! The wall clock. No other module reads the system time.
 //!
-//! A [`Clock`] says what time it is for people: timestamps in the state, token lifetimes, log records. It is
-//! never used to measure or to wait: that is `tokio::time`, which a test can pause and a simulation can drive.
+//! A [`Clock`] provides the time of day for timestamps in the state, token lifetimes and log records. It is never used
+//! to measure durations or to wait: use `tokio::time` for that, which a test can pause and a simulation can drive.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use tokio::time::Instant;
 pub mod bounded;
 pub mod steady;
 
-/// Tells the time of day in milliseconds since the Unix epoch. Cheap to clone; clones tell the same time.
+/// A source of the time of day, in milliseconds since the Unix epoch. Cheap to clone; clones return the same time.
 #[derive(Clone)]
 pub struct Clock(Source);
 
-/// Moves the clock that [`Clock::manual`] returned beside it.
+/// A handle that moves the [`Clock`] that was returned with it by [`Clock::manual`] or [`Clock::steppable`].
 #[derive(Clone, Debug)]
 pub struct ManualClock(Arc<AtomicI64>);
 
@@ -32,35 +32,38 @@ enum Source {
 // === impl Clock ===
 
 impl Clock {
-    /// The host's own clock.
+    /// Returns the host's system clock.
     pub fn system() -> Self {
         Self(Source::System)
     }
 
-    /// A clock that stands still until its [`ManualClock`] moves it.
+    /// Creates a clock that stands still until the returned [`ManualClock`] moves it.
     pub fn manual(start_unix_ms: i64) -> (Self, ManualClock) {
         let now = Arc::new(AtomicI64::new(start_unix_ms));
         (Self(Source::Manual(Arc::clone(&now))), ManualClock(now))
     }
 
-    /// A clock that starts at `start_unix_ms` now and moves with tokio's time, paused or simulated.
+    /// Creates a clock that starts at `start_unix_ms` and advances with tokio's time, which may be paused or simulated.
     pub fn simulated(start_unix_ms: i64) -> Self {
         Self::steppable(start_unix_ms).0
     }
 
-    /// A simulated clock that its [`ManualClock`] can also step, as an operator or a time daemon would.
+    /// Creates a simulated clock that the returned [`ManualClock`] can also step, as an operator or a time daemon
+    /// would.
     pub fn steppable(start_unix_ms: i64) -> (Self, ManualClock) {
         let start_unix_ms = Arc::new(AtomicI64::new(start_unix_ms));
         let hand = ManualClock(Arc::clone(&start_unix_ms));
         (Self(Source::Simulated { start_unix_ms, origin: Instant::now() }), hand)
     }
 
-    /// The host's clock behind this one, with all its jumps. Credentials go by it, because clients sign with theirs.
+    /// Returns the underlying host clock, without protection against jumps. Credentials are checked against it, because
+    /// clients sign with their own host clocks.
     pub fn host(&self) -> Self {
         if let Source::Bounded(bounded, _) = &self.0 { bounded.host().clone() } else { self.clone() }
     }
 
-    /// Milliseconds since the Unix epoch. Negative before 1970, as a host without a battery may believe.
+    /// Returns the milliseconds since the Unix epoch. Negative before 1970, which a host without a clock battery may
+    /// report.
     pub fn unix_ms(&self) -> i64 {
         match &self.0 {
             Source::System => system_unix_ms(),

@@ -1,7 +1,8 @@
-//! The credential of an agent or a proxy while it runs: it renews the host's key and follows the rotation of the CA.
+//! The credential of a running agent or proxy. It renews the host's key and follows CA rotations.
 //!
-//! A new key is on disk before the controllers learn of it. Earlier keys are retained, because a restored backup knows only
-//! one of those. The caller makes the RPC, since this crate does not know the schema.
+//! A new key is written to disk before it is sent to the controllers. Earlier keys are retained, because controllers
+//! that are restored from a backup accept only the key of that time. The caller makes the RPC, since this crate does
+//! not depend on the protobuf schema.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,23 +24,25 @@ use crate::token::{HostKey, Key, Signer};
 const FILE: &str = "credential.json";
 const KIND: &str = "credential";
 
-/// With weekly renewal, a backup of up to a year ago knows one of these.
+/// The number of host keys retained. With weekly renewal, a backup up to a year old contains one of them.
 const RETAINED_KEYS: usize = 53;
 
-/// Every new session also causes a refresh, and every step of a rotation but one restarts the controllers.
+/// The interval between periodic refreshes. It can be long, because every new session also triggers a refresh, and all
+/// but one of the steps of a key rotation restart the controllers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The shortest time between two refreshes. A new key is also not used for this long, so that every controller has it.
+/// The minimum time between two refreshes. Also the delay before a new key is used, so that every controller has it by
+/// then.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The signing key and trusted CA certificates of a running agent or proxy, which [`Self::maintain`] keeps up to date.
 #[derive(Debug)]
 pub struct Credential {
     cluster_id: String,
     key_id: String,
-    /// The key in the identity file. `None` with a shared key.
+    /// The host key from the identity file. `None` if the file holds a shared access key.
     first_key: Option<HostKey>,
     stored: Stored,
     path: Option<PathBuf>,
@@ -48,14 +51,14 @@ pub struct Credential {
     clock: Clock,
 }
 
-/// A call of `RefreshHostCredential`.
+/// The inputs for one call of the `RefreshHostCredential` RPC.
 #[derive(Debug)]
 pub struct Call {
-    /// To a controller.
+    /// The channel to a controller.
     pub channel: Channel,
-    /// Signs with the key that is being tried.
+    /// Signs the request with the candidate key that is being tried.
     pub signer: Signer,
-    /// Empty unless the key is being renewed.
+    /// The public key to register. Empty unless the host's key is being renewed.
     pub new_public_key: Vec<u8>,
 }
 
@@ -64,16 +67,16 @@ pub struct Call {
 pub struct Refreshed {
     /// The CA certificates to trust.
     pub ca_pem: String,
-    /// Increases with every step of a rotation.
+    /// The version of `ca_pem`, which increases with every step of a key rotation.
     pub ca_version: u64,
-    /// Until the key should be renewed. `None` for a shared key.
+    /// The time until the host's key should be renewed. `None` for a shared key.
     pub renew_in_ms: Option<u64>,
 }
 
-/// Why a credential cannot be used.
+/// An error in loading a credential.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file cannot be read.
+    /// The identity file or the credential file cannot be read.
     #[error(transparent)]
     File(#[from] identity::Error),
     /// The CA certificate is invalid.
@@ -81,16 +84,16 @@ pub enum Error {
     Ca(#[from] tls::Error),
 }
 
-/// The file in the data directory.
+/// The contents of the credential file in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Stored {
-    /// Whose keys these are.
+    /// The key id, `HOST_ID/COMPONENT`, to which the stored keys belong.
     key_id: String,
-    /// Newest first.
+    /// The renewed host keys, newest first.
     keys: Vec<HostKey>,
     /// A new key that the controllers may or may not have recorded.
     pending: Option<HostKey>,
-    /// The certificates in the identity file. If the operator changes these, they replace `ca_pem`.
+    /// The CA certificates last seen in the identity file. If the operator changes them there, they replace `ca_pem`.
     configured_ca_pem: String,
     ca_pem: String,
     ca_version: u64,
@@ -99,7 +102,8 @@ struct Stored {
 // === impl Credential ===
 
 impl Credential {
-    /// Reads an identity file of either kind, and what `data_dir` adds to it. Without a data directory no key is renewed.
+    /// Loads an identity file, with either a host key or a shared key, and the renewed keys and CA certificates in
+    /// `data_dir`. If `data_dir` is an empty path, keys are never renewed.
     pub fn open(component: Component, identity: &Path, data_dir: &Path, clock: Clock) -> Result<Self, Error> {
         let (cluster_id, ca_pem, key_id, key) = read_identity(component, identity)?;
         let path =
@@ -119,17 +123,17 @@ impl Credential {
         Ok(Self { cluster_id, key_id, first_key, stored, path, signer, trust, clock })
     }
 
-    /// The installation.
+    /// Returns the id of the installation.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// Always signs with the current key.
+    /// Returns a signer that always uses the current key, also after a renewal.
     pub fn signer(&self) -> Signer {
         self.signer.clone()
     }
 
-    /// Always has the current CA certificates.
+    /// Returns a trust store that always has the current CA certificates, also after a rotation.
     pub fn trust(&self) -> Trust {
         self.trust.clone()
     }
@@ -163,7 +167,7 @@ impl Credential {
             }
             was_rejected = is_rejected;
             interval = result.unwrap_or_else(|status| match status.code() {
-                // An older controller, or a revoked host.
+                // The controller is too old for this RPC, or the host was revoked, so an early retry would not help.
                 Code::Unimplemented | Code::PermissionDenied => REFRESH_INTERVAL,
                 _ => RETRY_INTERVAL,
             });
@@ -171,7 +175,7 @@ impl Credential {
         }
     }
 
-    /// Returns the time until the next refresh.
+    /// Refreshes the CA certificates, and renews the host's key if it is due. Returns the time until the next refresh.
     async fn refresh<F>(&mut self, call: impl Fn(Signer, Vec<u8>) -> F) -> Result<Duration, Status>
     where
         F: Future<Output = Result<Refreshed, Status>>,
@@ -205,13 +209,13 @@ impl Credential {
         Ok(response.renew_in_ms.map_or(REFRESH_INTERVAL, Duration::from_millis).min(REFRESH_INTERVAL))
     }
 
-    /// The keys that the controllers may have, the most likely first.
+    /// Returns the host keys that the controllers may accept, the most likely first.
     fn candidates(&self) -> Vec<HostKey> {
         let first = self.first_key.iter().filter(|key| !self.stored.keys.contains(key));
         self.stored.pending.iter().chain(&self.stored.keys).chain(first).cloned().collect()
     }
 
-    /// Signs with a key that the controllers have accepted.
+    /// Makes `key`, which the controllers have accepted, the current signing key, and stores it.
     fn adopt(&mut self, key: HostKey) {
         if self.stored.keys.first().or(self.first_key.as_ref()) == Some(&key) {
             return;
@@ -240,7 +244,7 @@ impl Credential {
         }
     }
 
-    /// Whether the file was written.
+    /// Writes the credential file. Returns whether it was written.
     fn save(&self) -> bool {
         let Some(path) = &self.path else { return false };
         let directory = path.parent().map_or(Ok(()), file::create_directory);
@@ -249,7 +253,7 @@ impl Credential {
     }
 }
 
-/// The installation, its CA certificates, and the key with its id.
+/// Reads an identity file. Returns the installation id, the CA certificates, the key id and the key.
 fn read_identity(
     component: Component,
     path: &Path,

@@ -1,7 +1,7 @@
-//! Where chance comes from: ids, secrets, jitter, random placement.
+//! The source of randomness for ids, secrets, jitter and random placement.
 //!
-//! A process has one [`Entropy`], made at start and handed to whoever needs it, so that one seed fixes every
-//! choice of a simulated cluster.
+//! A process creates one [`Entropy`] at startup and passes it to every component that needs it, so that one seed
+//! determines every random choice in a simulation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
-/// A source of random numbers. Clones of a seeded source share its stream.
+/// A source of random numbers. Clones of a seeded source draw from the same sequence.
 #[derive(Clone)]
 pub struct Entropy(Source);
 
@@ -23,34 +23,34 @@ enum Source {
 // === impl Entropy ===
 
 impl Entropy {
-    /// The operating system's generator, stretched per thread: fit for keys and secrets.
+    /// Returns a per-thread generator seeded by the operating system. Suitable for keys and secrets.
     pub fn system() -> Self {
         Self(Source::System)
     }
 
-    /// The same numbers for the same seed. For tests and simulations only: whoever knows the seed knows them.
+    /// Creates a deterministic generator. For tests and simulations only: its output is predictable from the seed.
     pub fn seeded(seed: u64) -> Self {
         Self(Source::Seeded(Arc::new(Mutex::new(StdRng::seed_from_u64(seed)))))
     }
 
-    /// 64 random bits.
+    /// Returns 64 random bits.
     pub fn u64(&self) -> u64 {
         self.with(|rng| rng.next_u64())
     }
 
-    /// 128 random bits: an id that is never drawn twice.
+    /// Returns 128 random bits, enough for an id that never collides in practice.
     pub fn u128(&self) -> u128 {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
         u128::from_le_bytes(bytes)
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     pub fn fill(&self, bytes: &mut [u8]) {
         self.with(|rng| rng.fill_bytes(bytes));
     }
 
-    /// A number below `bound`, each equally likely. 0 when `bound` is 0.
+    /// Returns a uniformly random number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&self, bound: u64) -> u64 {
         if bound == 0 {
             return 0;

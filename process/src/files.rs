@@ -1,9 +1,10 @@
-//! How many files and connections this process may have open.
+//! The limit on this process's open files and connections (`RLIMIT_NOFILE`).
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::debug;
 
-/// Takes as many as the system allows: what shells and systemd begin with is 1,024, which idle clients use up.
+/// Raises the soft limit on open files to the hard limit. Shells and systemd default to 1,024, which idle client
+/// connections can exhaust.
 pub fn open_as_many_as_allowed() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current == maximum {

@@ -1,17 +1,18 @@
-//! The identity of a cluster: its authority and its access keys, and the files they are kept in.
+//! The identity of an installation: its CA and access keys, and the files that store them.
 //!
-//! `berth init` makes a [`ClusterIdentity`] once and writes five files, each with no more than its holder needs:
+//! `berth init` generates a [`ClusterIdentity`] once and writes five files, each with only the data that its holder
+//! needs:
 //!
-//! | File | Holder | Holds |
+//! | File | Holder | Contents |
 //! |---|---|---|
-//! | [`CONTROLLER_FILE`] | controllers | everything: the authority's key, all access keys, the sealing key |
-//! | [`AGENT_FILE`] | agents | the agents' access key and the authority's certificate |
-//! | [`PROXY_FILE`] | proxies | the proxies' access key and the authority's certificate |
-//! | [`ADMIN_FILE`] | people | the administrator's access key and the authority's certificate |
-//! | [`CA_FILE`] | anybody | the authority's certificate alone, as PEM, for clients of others' making |
+//! | [`CONTROLLER_FILE`] | controllers | everything: the CA's private key, all access keys, the sealing key |
+//! | [`AGENT_FILE`] | agents | the agents' access key and the CA certificate |
+//! | [`PROXY_FILE`] | proxies | the proxies' access key and the CA certificate |
+//! | [`ADMIN_FILE`] | administrators | the administrator's access key and the CA certificate |
+//! | [`CA_FILE`] | any client | only the CA certificate, as PEM, for third-party clients |
 //!
-//! The other files are JSON with a version. All are readable by their owner only. The controllers' file is the one truth: the
-//! others follow from it, and are written again from it whenever [`ClusterIdentity::write_all`] is run.
+//! Except for the PEM file, they are JSON with a version. All are readable only by their owner. The controllers' file
+//! is the source of truth: [`ClusterIdentity::write_all`] derives the others from it and rewrites them on every run.
 
 pub(crate) mod file;
 mod host;
@@ -31,23 +32,23 @@ pub use host::{Component, HostIdentity, HostSeed};
 pub use key::{AccessKey, Role};
 pub use rotation::{History, KeyKind, Next};
 
-/// The controllers' file in the directory of an identity.
+/// The name of the controllers' file in an identity directory.
 pub const CONTROLLER_FILE: &str = "controller.json";
-/// The agents' file in the directory of an identity.
+/// The name of the agents' file in an identity directory.
 pub const AGENT_FILE: &str = "agent.json";
-/// The proxies' file in the directory of an identity.
+/// The name of the proxies' file in an identity directory.
 pub const PROXY_FILE: &str = "proxy.json";
-/// The administrator's file in the directory of an identity.
+/// The name of the administrator's file in an identity directory.
 pub const ADMIN_FILE: &str = "admin.json";
-/// The authority's certificate in the directory of an identity.
+/// The name of the CA certificate file in an identity directory.
 pub const CA_FILE: &str = "ca.pem";
 
-/// What controllers hold.
+/// The full identity of an installation, with its CA and all keys. Only controllers hold it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdentity {
-    /// Tells one installation from another: 32 hexadecimal digits.
+    /// The installation's unique id: 32 hexadecimal digits.
     pub cluster_id: String,
-    /// Issues the controllers' certificates.
+    /// The CA that issues the controllers' certificates.
     pub authority: tls::Authority,
     /// The region in ARNs and signatures.
     pub region: String,
@@ -55,55 +56,56 @@ pub struct ClusterIdentity {
     pub account: String,
     /// The partition in ARNs.
     pub partition: String,
-    /// With which controllers call each other.
+    /// The access key with which controllers call each other.
     pub peer_key: AccessKey,
-    /// With which agents call controllers.
+    /// The shared access key with which agents call controllers.
     pub agent_key: AccessKey,
-    /// With which the administrator calls controllers.
+    /// The access key with which the administrator calls controllers.
     pub admin_key: AccessKey,
-    /// Encrypts the secrets in the state: 32 bytes as hexadecimal digits.
+    /// The key that encrypts secrets in the state: 32 bytes in hexadecimal.
     pub sealing_key_hex: String,
-    /// Where the controllers were to be when it was made, as `host:port`: one without data asks there whether the cluster exists.
+    /// The controllers' addresses (`host:port`) as configured when the identity was created. A controller without data
+    /// queries them to learn whether the Raft cluster already exists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
-    /// What earlier rotations left.
+    /// The generation number and retired keys from earlier key rotations.
     #[serde(flatten)]
     pub history: History,
-    /// The keys of a rotation that is not finished.
+    /// The next generation of keys, while a rotation is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Box<Next>>,
 }
 
-/// What agents hold.
+/// The contents of the agents' identity file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentIdentity {
-    /// The installation that the agent belongs to.
+    /// The id of the installation that the agent belongs to.
     pub cluster_id: String,
-    /// What controllers prove themselves with.
+    /// The CA certificates with which the controllers' TLS certificates are verified.
     pub ca_pem: String,
-    /// With which the agent calls controllers.
+    /// The access key with which the agent calls controllers.
     pub agent_key: AccessKey,
 }
 
-/// What proxies hold.
+/// The contents of the proxies' identity file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyIdentity {
-    /// The installation that the proxy belongs to.
+    /// The id of the installation that the proxy belongs to.
     pub cluster_id: String,
-    /// What controllers prove themselves with.
+    /// The CA certificates with which the controllers' TLS certificates are verified.
     pub ca_pem: String,
-    /// With which the proxy calls controllers.
+    /// The access key with which the proxy calls controllers.
     pub proxy_key: AccessKey,
 }
 
-/// What an administrator holds.
+/// The contents of the administrator's identity file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminIdentity {
-    /// The installation that is administered.
+    /// The id of the installation that this identity administers.
     pub cluster_id: String,
-    /// What controllers prove themselves with.
+    /// The CA certificates with which the controllers' TLS certificates are verified.
     pub ca_pem: String,
-    /// With which the administrator calls controllers.
+    /// The access key with which the administrator calls controllers.
     pub admin_key: AccessKey,
     /// The region in ARNs and signatures.
     pub region: String,
@@ -112,7 +114,7 @@ pub struct AdminIdentity {
 // === impl ClusterIdentity ===
 
 impl ClusterIdentity {
-    /// A new installation, with keys that nobody else has.
+    /// Generates the identity of a new installation, with a new CA and random keys.
     pub fn generate(
         entropy: &Entropy,
         region: &str,
@@ -137,23 +139,24 @@ impl ClusterIdentity {
         })
     }
 
-    /// Reads a controllers' file.
+    /// Reads the controllers' identity file.
     pub fn load(path: &Path) -> Result<Self, Error> {
         file::read("controller", path)
     }
 
-    /// Writes the files into `directory`, which is made when it is missing.
+    /// Writes all identity files into `directory`, creating it if it is missing.
     ///
-    /// When the directory holds an identity already, that one is kept, the other files are written from it,
-    /// and it is returned: run twice, run again after a crash at any point, or run by two at once, this ends with
-    /// files that belong together.
+    /// If the directory already holds an identity, that identity is retained and returned, and the other files are
+    /// rewritten from it. The files therefore end up consistent even if this runs twice, runs again after a crash at
+    /// any point, or runs concurrently.
     pub fn write_all(&self, directory: &Path) -> Result<Self, Error> {
         let lock = file::lock(directory)?;
         let path = directory.join(CONTROLLER_FILE);
         let identity = if file::exists(&path)? {
             Self::load(&path)?
         } else {
-            // First, so that the others are never of an identity that no controller has.
+            // Write the controllers' file first, so that the derived files never belong to an identity that no
+            // controller has.
             file::write("controller", &path, self)?;
             self.clone()
         };
@@ -177,7 +180,8 @@ impl ClusterIdentity {
         Ok(changed)
     }
 
-    /// During a rotation these files trust both CAs. They get the new access keys once the controllers accept them.
+    /// Writes the agent, proxy, admin and CA files. During a key rotation they trust both CAs, and they get the new
+    /// access keys once the controllers accept those.
     fn write_derived(&self, directory: &Path) -> Result<(), Error> {
         let keys = self.next.as_ref().filter(|next| next.is_started).map_or(self, |next| &next.identity);
         let ca_pem = || self.trusted_ca_pem();
@@ -199,7 +203,7 @@ impl ClusterIdentity {
         file::replace(&directory.join(CA_FILE), ca_pem().as_bytes())
     }
 
-    /// What agents are given of it.
+    /// Returns the part of the identity that agents receive.
     pub fn agent(&self) -> AgentIdentity {
         AgentIdentity {
             cluster_id: self.cluster_id.clone(),
@@ -208,13 +212,14 @@ impl ClusterIdentity {
         }
     }
 
-    /// With which proxies call controllers. Until the first rotation it is derived from the sealing key.
+    /// Returns the shared access key with which proxies call controllers. Until the first rotation it is derived from
+    /// the sealing key.
     pub fn proxy_key(&self) -> AccessKey {
         let derived = || AccessKey::derive(Role::Proxy, &self.sealing_key_hex);
         self.history.proxy_key.clone().unwrap_or_else(derived)
     }
 
-    /// What proxies are given of it.
+    /// Returns the part of the identity that proxies receive.
     pub fn proxy(&self) -> ProxyIdentity {
         ProxyIdentity {
             cluster_id: self.cluster_id.clone(),
@@ -223,7 +228,7 @@ impl ClusterIdentity {
         }
     }
 
-    /// What the administrator is given of it.
+    /// Returns the part of the identity that the administrator receives.
     pub fn admin(&self) -> AdminIdentity {
         AdminIdentity {
             cluster_id: self.cluster_id.clone(),
@@ -248,7 +253,7 @@ impl fmt::Debug for ClusterIdentity {
 // === impl AgentIdentity ===
 
 impl AgentIdentity {
-    /// Reads an agents' file.
+    /// Reads the agents' identity file.
     pub fn load(path: &Path) -> Result<Self, Error> {
         file::read("agent", path)
     }
@@ -257,7 +262,8 @@ impl AgentIdentity {
 // === impl ProxyIdentity ===
 
 impl ProxyIdentity {
-    /// Reads a proxies' file, or an agents': the first proxies had that, and get no keys of certificates with it.
+    /// Reads the proxies' identity file. Also accepts the agents' file, which early proxies used; with it, a proxy
+    /// receives no private keys of certificates.
     pub fn load(path: &Path) -> Result<Self, Error> {
         match file::read("proxy", path) {
             Err(Error::Kind { found, .. }) if found == "agent" => {
@@ -272,7 +278,7 @@ impl ProxyIdentity {
 // === impl AdminIdentity ===
 
 impl AdminIdentity {
-    /// Reads an administrator's file.
+    /// Reads the administrator's identity file.
     pub fn load(path: &Path) -> Result<Self, Error> {
         file::read("admin", path)
     }
@@ -284,7 +290,7 @@ fn sealing_key(entropy: &Entropy) -> String {
     hex(&key)
 }
 
-/// Lower-case hexadecimal digits.
+/// Encodes `bytes` as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

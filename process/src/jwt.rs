@@ -1,5 +1,6 @@
-//! JSON web tokens and key sets of other issuers. Keys and fields that Berth does not understand are ignored (RFC 7517, section 5, and
-//! RFC 7515, section 4), whereas the parsers of `jsonwebtoken` reject the whole document. Callers check the algorithm and the claims.
+//! Parses and verifies JSON Web Tokens and key sets of external issuers. Keys and fields that Berth does not understand
+//! are ignored (RFC 7517, section 5, and RFC 7515, section 4), whereas the parsers of `jsonwebtoken` reject the whole
+//! document. Callers check the algorithm and the claims.
 
 use std::fmt;
 
@@ -16,16 +17,16 @@ pub struct KeySet(Vec<(Value, DecodingKey)>);
 
 /// A token whose signature has not been verified.
 pub struct Token<'a> {
-    /// `alg` of the header.
+    /// The `alg` field of the token's header.
     pub algorithm: Algorithm,
-    /// `kid` of the header.
+    /// The `kid` field of the token's header.
     pub key_id: Option<String>,
     signed: &'a str,
     signature: &'a str,
     claims: Map<String, Value>,
 }
 
-/// A time claim in whole seconds. It may have a fraction (RFC 7519, section 2).
+/// Returns a time claim in whole seconds, dropping the fraction that it may have (RFC 7519, section 2).
 pub fn seconds(claim: &Value) -> Option<i64> {
     claim.as_f64().map(|seconds| seconds as i64)
 }
@@ -33,7 +34,7 @@ pub fn seconds(claim: &Value) -> Option<i64> {
 // === impl KeySet ===
 
 impl KeySet {
-    /// Fails only if the document is not JSON or has no list of keys.
+    /// Parses a JWKS, skipping unusable keys. Fails only if the document is not JSON or has no list of keys.
     pub fn parse(document: &[u8]) -> Result<Self, serde_json::Error> {
         #[derive(Deserialize)]
         struct Jwks {
@@ -43,22 +44,22 @@ impl KeySet {
         Ok(Self(keys.iter().filter_map(signature_key).collect()))
     }
 
-    /// The number of usable keys.
+    /// Returns the number of usable keys.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// A JWKS with only the keys and fields that are used.
+    /// Serialises the set as a JWKS with only the keys and fields that Berth uses.
     pub fn to_json(&self) -> String {
         json!({ "keys": self.0.iter().map(|(fields, _)| fields).collect::<Vec<_>>() }).to_string()
     }
 
-    /// Whether any key could have signed the token, judging by its `kid`.
+    /// Returns whether any key in the set could have signed the token, judging by the token's `kid`.
     pub fn has_key_for(&self, token: &Token<'_>) -> bool {
         self.candidates(token).next().is_some()
     }
 
-    /// The token's claims, if one of these keys signed it.
+    /// Returns the token's claims if a key in this set signed it, otherwise `None`.
     pub fn verify<'t>(&self, token: &'t Token<'_>) -> Option<&'t Map<String, Value>> {
         let is_signer = |key| {
             jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), key, token.algorithm)
@@ -70,7 +71,7 @@ impl KeySet {
     fn candidates(&self, token: &Token<'_>) -> impl Iterator<Item = &DecodingKey> {
         let named =
             self.0.iter().filter(|(fields, _)| token.key_id.as_ref().is_none_or(|id| fields["kid"] == *id));
-        // A public key must never be used as an HMAC secret.
+        // Use only keys that match the token's algorithm: a public key must never be used as an HMAC secret.
         named.map(|(_, key)| key).filter(|key| key.family().algorithms().contains(&token.algorithm))
     }
 }
@@ -85,7 +86,7 @@ fn signature_key(given: &Value) -> Option<(Value, DecodingKey)> {
     if given["use"] == "enc" {
         return None;
     }
-    // Some providers pad their base64.
+    // Some identity providers pad their base64 values, so strip the padding.
     let number = |name: &str| given[name].as_str().map(|text| text.trim_end_matches('='));
     let id = given["kid"].as_str();
     let fields = match given["kty"].as_str()? {
@@ -100,7 +101,7 @@ fn signature_key(given: &Value) -> Option<(Value, DecodingKey)> {
 // === impl Token ===
 
 impl<'a> Token<'a> {
-    /// `None` if it is malformed, or requires an extension with `crit`.
+    /// Parses a token without verifying it. Returns `None` if it is malformed, or requires an extension with `crit`.
     pub fn parse(text: &'a str) -> Option<Self> {
         #[derive(Deserialize)]
         struct Header {
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
     use crate::entropy::Entropy;
 
-    /// A key, and a set that has it among keys that cannot be used.
+    /// Returns a key pair, and a key set that contains its public key among unusable keys.
     fn provider() -> (rcgen::KeyPair, KeySet) {
         let pair = rcgen::KeyPair::generate().unwrap();
         let key = EncodingKey::from_ec_der(&pair.serialize_der());

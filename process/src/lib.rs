@@ -1,19 +1,19 @@
-//! What any long-running process of Berth needs: configuration, telemetry, shutdown, TLS, networking,
+//! The infrastructure that every long-running Berth process needs: configuration, telemetry, shutdown, TLS, networking,
 //! identity and the reconcile driver.
 //!
-//! This crate knows nothing of ECS: it never names a task, a service or a cluster's state. Time, chance and
-//! the network enter a process here and only here, each behind a type that a simulation can replace:
+//! This crate is independent of ECS: it never refers to ECS tasks, services or cluster state. Time, randomness and the
+//! network enter a process only through this crate, each behind a type that a simulation can replace:
 //!
-//! | What enters | Through | A simulation gives |
+//! | Input | Type | Replacement in a simulation |
 //! |---|---|---|
 //! | wall clock | [`clock::Clock`] | `Clock::simulated`, `Clock::manual` |
 //! | monotonic time | `tokio::time` | paused or simulated tokio time |
-//! | chance | [`entropy::Entropy`] | `Entropy::seeded` |
-//! | incoming connections | [`net::Listen`] | its own listener |
+//! | randomness | [`entropy::Entropy`] | `Entropy::seeded` |
+//! | incoming connections | [`net::Listen`] | a custom listener |
 //! | outgoing connections | [`net::Connector`] | `Connector::custom` |
 //!
-//! Nothing is fire-and-forget: every task is spawned through [`shutdown::Shutdown`], which knows its name and
-//! what its failure means.
+//! Nothing is fire-and-forget: every async task is spawned through [`shutdown::Shutdown`], which records the task's
+//! name and how its failure is handled.
 #![forbid(unsafe_code)]
 
 pub mod backoff;

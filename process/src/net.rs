@@ -1,10 +1,10 @@
-//! The network: a gRPC server over an injected listener, and client channels over an injected connector.
+//! Networking: a gRPC server over an injected listener, and client channels over an injected connector.
 //!
-//! Nobody else in Berth opens a socket for gRPC. A process takes [`bind`] and [`Connector::tcp`]; a simulation
-//! brings a [`Listen`] of its own and [`Connector::custom`], and the same code runs over its network.
+//! No other module of Berth opens a socket for gRPC. A real process uses [`bind`] and [`Connector::tcp`]. A simulation
+//! supplies its own [`Listen`] and uses [`Connector::custom`], so the same code runs over the simulated network.
 //!
-//! Both sides send HTTP/2 pings, also while nothing is called: a peer that vanished without a word (power, a pulled
-//! cable, a NAT that forgot) is noticed in seconds and its streams end.
+//! Both sides send HTTP/2 pings, even on idle connections. A peer that disappears without closing the connection (power
+//! loss, a pulled cable, an expired NAT entry) is detected within seconds, and its streams end.
 
 mod client;
 mod server;
@@ -25,46 +25,49 @@ pub use client::{Connector, Dial};
 pub use server::{Encrypted, Error, Protocol, serve, serve_as, serve_with};
 pub use web::Web;
 
-/// A byte stream in both directions.
+/// A bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
-/// A connection, whatever it runs over.
+/// A connection over any transport.
 pub type BoxedIo = Box<dyn Io>;
 
-/// Where connections come in.
+/// A source of incoming connections.
 pub trait Listen: Send + 'static {
-    /// The next connection and where it comes from. Must be cancel-safe: dropped before it is ready, it has taken
-    /// no connection. An error is one connection's bad luck; the listener goes on.
+    /// Accepts the next connection and returns it with the peer's address. Must be cancel-safe: dropping the future
+    /// before it completes must not lose a connection. An error affects only one connection; the listener remains
+    /// usable.
     fn accept(&mut self) -> impl Future<Output = io::Result<(BoxedIo, SocketAddr)>> + Send;
 
-    /// The address that it listens on.
+    /// Returns the listening address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// Listens on TCP.
+/// A TCP listener that implements [`Listen`].
 #[derive(Debug)]
 pub struct TcpListen(TcpListener);
 
-/// Connections that wait to be accepted: enough for every agent of a controller that just died.
+/// The listen backlog. It is large enough for all agents of a failed controller to reconnect at once.
 const BACKLOG: u32 = 4_096;
 
-/// A connection that is not up after this is tried elsewhere. A SYN is repeated after 1 s and after 3 s.
+/// The timeout for establishing a connection, after which the client tries another address. TCP retransmits a SYN after
+/// 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Large enough to fill 10 Gbit/s over 3 ms, and a bound on what one peer can make us hold.
+/// The HTTP/2 flow-control window of a stream. It fills 10 Gbit/s over 3 ms, and limits how much data a peer can make
+/// us buffer.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// Several streams may be read slowly before the others on the connection stall.
+/// The HTTP/2 flow-control window of a connection. Several streams can be read slowly before the other streams stall.
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
-/// Listens on a TCP address. Port 0 takes a free one: [`Listen::local_addr`] tells which.
+/// Listens on a TCP address. Port 0 selects a free port, which [`Listen::local_addr`] returns.
 ///
 /// Must be called within a tokio runtime.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListen> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // A restarted process takes its port back while connections of the old one still linger.
+    // Lets a restarted process bind its port while connections of the previous process still linger.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG).map(TcpListen)

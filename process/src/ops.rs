@@ -1,8 +1,8 @@
-//! Plain HTTP for whoever operates the process: `/metrics`, `/healthz` and `/readyz`.
+//! The plain HTTP endpoints for operators: `/metrics`, `/healthz` and `/readyz`.
 //!
-//! It carries nothing secret and asks for no credentials; it listens on the loopback unless told otherwise.
-//! Health says that the process runs, and nothing more: restarting it because something else is down would only
-//! add to the trouble. Readiness says whether to send it work.
+//! They expose no secrets and require no credentials, and listen on loopback by default. `/healthz` reports only that
+//! the process is running, because restarting it when a dependency is down would make things worse. `/readyz` reports
+//! whether the process should be sent work.
 
 use std::fmt;
 use std::io;
@@ -24,38 +24,38 @@ use tracing::warn;
 use crate::net::{BoxedIo, Listen, TcpListen};
 use crate::shutdown::Shutdown;
 
-/// Whether the process should be sent work, and why not. Clones are the same.
+/// Whether the process should be sent work, with the reason. Clones share the state.
 #[derive(Clone)]
 pub struct Readiness {
     said: Arc<watch::Sender<Ready>>,
     probe: Arc<OnceLock<Box<Probe>>>,
 }
 
-/// Finds out whether work that is sent now would be done; the error says why not.
+/// A check of whether the process could serve a request right now. The error is the reason why it could not.
 type Probe = dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync;
 
-/// The metrics of a process, from when it has any. Clones are the same.
+/// The metrics registry of a process, which is unset during startup. Clones share the registry.
 #[derive(Clone, Default)]
 pub struct Metrics(Arc<OnceLock<Registry>>);
 
-/// The answer of [`Readiness`].
+/// The value of a [`Readiness`] at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ready {
-    /// Whether to send it work.
+    /// Whether the process should be sent work.
     pub ready: bool,
-    /// Why, for people.
+    /// A human-readable explanation of `ready`.
     pub reason: String,
 }
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// When accepting fails (out of file descriptors), trying again at once would only spin.
+/// The delay after a failed accept (for example, out of file descriptors). Retrying immediately would busy-loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a probe may take; whoever asks has hardly more patience.
+/// The time limit of a readiness probe. Clients of `/readyz` rarely wait much longer.
 const PROBE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long a scrape may run on after a shutdown began.
+/// How long a running scrape may continue after shutdown begins.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Serves `metrics` and the state of `readiness` on `listen` until `shutdown`.
@@ -68,7 +68,8 @@ pub async fn serve(
     serving(listen, router(metrics.into(), readiness), shutdown.token().clone()).await
 }
 
-/// In a box, so that HTTP is compiled here, and not in every crate that serves.
+/// Returns the server as a boxed future, so that the HTTP server code is compiled once in this crate, not in every
+/// calling crate.
 fn serving(
     listen: TcpListen,
     router: Router,
@@ -80,9 +81,9 @@ fn serving(
     Box::pin(async move {
         tokio::select! {
             biased;
-            // Not cancel-safe, and need not be: dropping it closes what the grace left open.
+            // Not cancel-safe, which is fine: dropping the server closes whatever is still open after the grace period.
             served = server.into_future() => served,
-            // Cancel-safe: waiting again would start from a cancelled token.
+            // Cancel-safe: the token stays cancelled.
             () = async { token.cancelled().await; tokio::time::sleep(GRACE).await } => Ok(()),
         }
     })
@@ -118,23 +119,24 @@ async fn ready(State(readiness): State<Readiness>) -> (StatusCode, String) {
 // === impl Readiness ===
 
 impl Readiness {
-    /// Not ready yet.
+    /// Creates a readiness that starts as not ready.
     #[expect(clippy::new_without_default, reason = "not ready is a statement, not a default")]
     pub fn new() -> Self {
         let said = watch::Sender::new(Ready { ready: false, reason: "starting".to_owned() });
         Self { said: Arc::new(said), probe: Arc::default() }
     }
 
-    /// From now on, whoever asks whether the process is ready has it tried.
+    /// Sets a probe that `/readyz` runs before it reports the process as ready.
     pub fn try_with(
         &self,
         probe: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
     ) {
-        // The first one stays.
+        // If a probe is already set, it is not replaced.
         drop(self.probe.set(Box::new(probe)));
     }
 
-    /// What was said last, and when that was yes, what comes of trying.
+    /// Returns the current readiness. If that is ready, also runs the probe, and returns not ready if the probe fails
+    /// or times out.
     async fn asked(&self) -> Ready {
         let said = self.current();
         let Some(probe) = self.probe.get().filter(|_| said.ready) else { return said };
@@ -145,7 +147,7 @@ impl Readiness {
         }
     }
 
-    /// Says whether the process should be sent work, and why.
+    /// Sets whether the process should be sent work, and the reason.
     pub fn set_ready(&self, ready: bool, reason: impl Into<String>) {
         let now = Ready { ready, reason: reason.into() };
         self.said.send_if_modified(|current| {
@@ -155,12 +157,12 @@ impl Readiness {
         });
     }
 
-    /// What was said last.
+    /// Returns the readiness that was last set, without running the probe.
     pub fn current(&self) -> Ready {
         self.said.borrow().clone()
     }
 
-    /// Follows what is said.
+    /// Subscribes to changes of the readiness.
     pub fn watch(&self) -> watch::Receiver<Ready> {
         self.said.subscribe()
     }
@@ -175,9 +177,9 @@ impl fmt::Debug for Readiness {
 // === impl Metrics ===
 
 impl Metrics {
-    /// These are the metrics.
+    /// Sets the registry that `/metrics` serves.
     pub fn set(&self, registry: Registry) {
-        // The first ones stay.
+        // If a registry is already set, it is not replaced.
         drop(self.0.set(registry));
     }
 }
@@ -190,7 +192,7 @@ impl From<Registry> for Metrics {
     }
 }
 
-/// Our listener as axum wants it: one that never fails.
+/// Adapts [`TcpListen`] to axum's listener trait, whose `accept` cannot fail.
 struct Accept(TcpListen);
 
 // === impl Accept ===

@@ -1,4 +1,5 @@
-//! Programs of one host that know of each other by a name, which belongs to the network and goes with the process.
+//! Lets processes on a host detect and health-check the local proxy through abstract Unix sockets. An abstract socket
+//! name is scoped to the network namespace, and is released when its process exits.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -13,15 +14,15 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The result of a health check of this host's proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It responded, or is of a version without health checks.
+    /// The proxy responded, or is an older version without health checks.
     Healthy,
-    /// The process exists and did not respond in time.
+    /// The proxy is running but did not respond in time.
     Unresponsive,
-    /// There is no such process.
+    /// No proxy is running.
     Absent,
 }
 
-/// What is kept as long as the process is there.
+/// A guard that advertises the proxy's presence on this host until it is dropped.
 #[derive(Debug)]
 pub struct Sign(#[expect(dead_code, reason = "its being there is what counts")] UnixDatagram);
 
@@ -30,18 +31,19 @@ fn name(deployment: &str, region: Option<&str>) -> Option<SocketAddr> {
     SocketAddr::from_abstract_name(format!("berth-proxy/{deployment}/{region}")).ok()
 }
 
-/// Says that the proxy of a deployment's region is here.
+/// Advertises that the proxy for this installation and region runs on this host. Returns `None` if the socket name
+/// cannot be bound.
 pub fn sign(deployment: &str, region: Option<&str>) -> Option<Sign> {
     UnixDatagram::bind_addr(&name(deployment, region)?).ok().map(Sign)
 }
 
-/// Whether one is.
+/// Returns whether a proxy for this installation and region runs on this host.
 pub fn is_there(deployment: &str, region: Option<&str>) -> bool {
     let asked = || UnixDatagram::unbound().ok()?.connect_addr(&name(deployment, region)?).ok();
     asked().is_some()
 }
 
-/// The leading NUL makes it an abstract socket name.
+/// Returns the name of the proxy's health check socket. The leading NUL makes it an abstract socket name.
 fn health_socket(deployment: &str, region: Option<&str>) -> String {
     format!("\0berth-proxy-health/{deployment}/{}", region.unwrap_or_default())
 }
@@ -49,7 +51,7 @@ fn health_socket(deployment: &str, region: Option<&str>) -> String {
 /// Responds to each health check once `probe` has completed. Never returns.
 pub async fn respond<F: Future<Output = ()>>(deployment: &str, region: Option<&str>, probe: impl Fn() -> F) {
     loop {
-        // Another proxy on this host may have the name.
+        // Binding fails if another proxy on this host holds the socket name.
         if let Ok(listener) = UnixListener::bind(health_socket(deployment, region)) {
             while let Ok((mut stream, _)) = listener.accept().await {
                 probe().await;
@@ -61,7 +63,8 @@ pub async fn respond<F: Future<Output = ()>>(deployment: &str, region: Option<&s
     }
 }
 
-/// Checks the proxy of `scope`, which is `DEPLOYMENT/REGION` with an empty name for the default region.
+/// Health-checks the local proxy of `scope`, which is `INSTALLATION/REGION`. The region is empty for the default
+/// region.
 pub async fn check(scope: &str, timeout: Duration) -> Status {
     let (deployment, region) = scope.split_once('/').unwrap_or((scope, ""));
     let request =
@@ -69,7 +72,7 @@ pub async fn check(scope: &str, timeout: Duration) -> Status {
     match tokio::time::timeout(timeout, request).await {
         Ok(Ok(_)) => Status::Healthy,
         Err(_) => Status::Unresponsive,
-        // Earlier checks have filled its backlog.
+        // Earlier checks have filled the listen backlog of the proxy's socket.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::WouldBlock => Status::Unresponsive,
         Ok(Err(_)) if is_there(deployment, Some(region)) => Status::Healthy,
         Ok(Err(_)) => Status::Absent,
@@ -96,7 +99,7 @@ mod tests {
             };
             tokio::select! {
                 biased;
-                // Cancel-safe: both end with this row.
+                // Cancel-safe: both futures are discarded at the end of this test case.
                 () = respond(&name, None, probe) => unreachable!(),
                 status = check(&name, timeout) => assert_eq!(status, expected),
             }

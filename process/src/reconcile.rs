@@ -1,20 +1,22 @@
-//! The reconcile driver: calls a function for a key whenever it may be time to act on that key.
+//! The reconcile driver: calls a function for a key whenever that key may need work.
 //!
-//! A [`Row`] is a name, a way to list all keys, and `act`: an asynchronous function from a key to an [`Outcome`]. One call of
-//! `act` is a *round*. The driver knows nothing of what the keys stand for. It guarantees:
+//! A [`Row`] defines a reconciler: a name, a function that lists all keys, and `act`, an asynchronous function from a
+//! key to an [`Outcome`]. One call of `act` is a *round*. Keys are opaque to the driver. It guarantees:
 //!
-//! * **A wake-up carries only a key.** `act` finds out what there is to do, so the first round after a start is like any other.
-//! * **Wake-ups are merged.** However often a key is woken before its round, it gets one round, at the earliest of the times.
-//! * **A key has one round at a time.** If it is woken meanwhile, it gets another one afterwards.
+//! * **A wake-up carries only a key.** `act` works out what to do, so the first round after a start is like any other.
+//! * **Wake-ups are merged.** However often a key is woken before its round, it gets one round, at the earliest
+//!   requested time.
+//! * **A key has one round at a time.** If it is woken during a round, it gets another round afterwards.
 //! * **Work is bounded.** At most `concurrency` rounds run, and the queue has at most one entry for each key.
 //! * **No key is forgotten.** All keys are woken at the start and once in every resync period.
-//! * **A failure affects one key.** After an error the key is retried with backoff. After a panic, or a round that makes no
-//!   [`progress`] within the row's timeout, it is also *quarantined*: logged as an error and reported. Either way it ignores
-//!   wake-ups until its retry, and other keys continue.
+//! * **A failure affects one key.** After an error the key is retried with backoff. After a panic, or a round that
+//!   makes no [`progress`] within the reconciler's timeout, it is also *quarantined*: logged as an error and reported.
+//!   Either way it ignores wake-ups until its retry, and other keys continue.
 //!
-//! A key is woken by [`Handle::poke`], by the `next_wake` of its last round, and by the resync. A round that was not
-//! quiescent and names no time is followed by another at once. After `restless_after` such rounds the key is *restless*:
-//! there is one warning, and those rounds are spaced by [`RESTLESS_PAUSE`], so a command that is always rejected costs little.
+//! A key is woken by [`Handle::poke`], by the `next_wake` of its last round, and by the resync. A round that is not
+//! quiescent and sets no `next_wake` is followed by another immediately. After `restless_after` such rounds the key is
+//! *restless* (not converging): the driver logs one warning and spaces those rounds by [`RESTLESS_PAUSE`], so a command
+//! that is always rejected costs little.
 
 mod driver;
 mod failures;
@@ -37,50 +39,51 @@ use driver::{Driver, Shared};
 pub use round::{progress, without_timeout};
 pub use status::{Failure, Round, Status};
 
-/// What a key must be: ordered so that rounds are, and printable for people.
+/// A reconciler's key. It is `Ord` so that rounds run in a defined order, and `Display` for logs and status reports.
 pub trait Key: Ord + Clone + fmt::Display + Send + Sync + 'static {}
 
 impl<K: Ord + Clone + fmt::Display + Send + Sync + 'static> Key for K {}
 
-/// How far apart the rounds of a restless key are that nothing but itself asks for.
+/// The delay between the rounds of a key that is not converging, unless something else wakes the key.
 pub const RESTLESS_PAUSE: Duration = Duration::from_secs(1);
 
-/// Rounds in flight at a time, unless the row says otherwise.
+/// The default limit on a reconciler's concurrent rounds.
 pub const CONCURRENCY: usize = 16;
 
-/// With 200 commands a round, 40,000 commands for one key: more than any one step of a large service takes.
+/// The default number of consecutive non-quiescent rounds after which a key is rate-limited. At 200 commands per round
+/// this allows 40,000 commands for one key, more than any single step of a large service needs.
 const RESTLESS_AFTER: u32 = 200;
 
-/// How long a round may go without [`progress`], unless the row sets its own timeout.
+/// The default limit on how long a round may run without calling [`progress`].
 pub const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The first and the longest delay after an error, unless the row sets its own. The longest is also how long an operator
-/// waits after removing the cause.
+/// The default initial and maximum retry delays after an error. The maximum is also the longest that an operator waits
+/// for a retry after fixing the cause.
 pub const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Longer delays count as this. A delay may come from the network, and adding any number to an `Instant` can overflow.
+/// The cap on all wake-up delays. A delay may come from the network, and adding an arbitrary duration to an `Instant`
+/// can overflow.
 pub const LONGEST_DELAY: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// What one round of a key came to.
+/// The result of one reconciliation round for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Outcome {
-    /// When to look again if nothing else wakes the key before.
+    /// The delay until the key's next round, unless something wakes the key earlier.
     pub next_wake: Option<Duration>,
-    /// Whether everything was as it should be. When not, and without a `next_wake`, the key is looked at again at
-    /// once.
+    /// Whether the key needs no further work. If false and `next_wake` is `None`, the next round starts immediately.
     pub quiescent: bool,
-    /// How many commands were given.
+    /// The number of commands that the round issued.
     pub commands: usize,
-    /// What was done and why, or why nothing was; for people.
+    /// A human-readable explanation of what the round did, or why it did nothing.
     pub reason: String,
     /// Whether the round failed. `reason` is then the error.
     pub has_failed: bool,
-    /// How long the key ignores wake-ups. It gets a round at the end of this time.
+    /// The time during which the key ignores wake-ups. Its next round starts when this time has passed.
     pub not_before: Option<Duration>,
 }
 
-/// One reconciler: how its keys are listed, and what is done for one.
+/// The definition of a reconciler: how to list its keys, and how to reconcile one key.
 #[must_use = "it does nothing until it is started"]
 pub struct Row<K> {
     name: &'static str,
@@ -94,7 +97,7 @@ pub struct Row<K> {
     act: Box<dyn Fn(K) -> BoxFuture<'static, Outcome> + Send + Sync>,
 }
 
-/// Wakes the keys of a running reconciler and tells what it does. Cheap to clone.
+/// A handle to a running reconciler, for waking its keys and reading its status. Cheap to clone.
 pub struct Handle<K> {
     name: &'static str,
     shared: Arc<Shared<K>>,
@@ -104,33 +107,34 @@ pub struct Handle<K> {
 // === impl Outcome ===
 
 impl Outcome {
-    /// Everything is as it should be.
+    /// Returns the outcome of a round that found nothing to do.
     pub fn quiescent(reason: impl Into<String>) -> Self {
         Self::done(0, reason)
     }
 
-    /// Commands were given, and nothing is left to do.
+    /// Returns the outcome of a round that issued commands and left nothing to do.
     pub fn done(commands: usize, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self { next_wake: None, quiescent: true, commands, reason, has_failed: false, not_before: None }
     }
 
-    /// The round failed. The key is retried with the row's backoff, or after the delay of [`Self::wake_in`].
+    /// Returns the outcome of a failed round. The key is retried with the reconciler's backoff, or after the delay set
+    /// by [`Self::wake_in`].
     pub fn failed(error: impl fmt::Display) -> Self {
         Self { has_failed: true, ..Self::acted(0, error.to_string()) }
     }
 
-    /// Commands were given; the next round sees what came of them.
+    /// Returns the outcome of a round that issued commands and needs another round to check their effect.
     pub fn acted(commands: usize, reason: impl Into<String>) -> Self {
         Self { quiescent: false, ..Self::done(commands, reason) }
     }
 
-    /// Looks again after `delay` at the latest.
+    /// Schedules the key's next round after `delay` at the latest.
     pub fn wake_in(self, delay: Duration) -> Self {
         Self { next_wake: Some(delay), ..self }
     }
 
-    /// Looks again after `delay`, and not sooner even if the key is woken.
+    /// Schedules the key's next round after `delay`, and not sooner even if the key is woken.
     pub fn not_before(self, delay: Duration) -> Self {
         Self { not_before: Some(delay), ..self }
     }
@@ -139,7 +143,8 @@ impl Outcome {
 // === impl Row ===
 
 impl<K: Key> Row<K> {
-    /// A reconciler of the keys that `keys` lists. Every `resync`, above zero, all of them are looked at.
+    /// Creates a reconciler that calls `act` for the keys that `keys` lists. All keys are woken every `resync`, which
+    /// should be greater than zero.
     pub fn new<A, F>(
         name: &'static str,
         resync: Duration,
@@ -163,32 +168,35 @@ impl<K: Key> Row<K> {
         }
     }
 
-    /// How many keys may have a round in flight, at least one.
+    /// Sets the maximum number of concurrent rounds (at least 1).
     pub fn concurrency(self, concurrency: usize) -> Self {
         Self { concurrency: concurrency.max(1), ..self }
     }
 
-    /// After how many rounds in a row that were not quiescent a key is restless, at least one.
+    /// Sets the number of consecutive non-quiescent rounds (at least 1) after which a key is rate-limited.
     pub fn restless_after(self, rounds: u32) -> Self {
         Self { restless_after: rounds.max(1), ..self }
     }
 
-    /// How long a round may go without [`progress`]. It is then cancelled, and its key is quarantined.
+    /// Sets how long a round may run without calling [`progress`]. A round that exceeds this is cancelled, and its key
+    /// is quarantined.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: timeout.min(LONGEST_DELAY), ..self }
     }
 
-    /// The delay after a key's first error, which doubles with each further one up to `longest`.
+    /// Sets the retry delay after a key's first error. The delay doubles with each further error, up to `longest`.
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
         Self { backoff: (first, longest), ..self }
     }
 
-    /// The shortest time between two listings for [`Handle::poke_all`], so that frequent calls cost little.
+    /// Sets the minimum interval between two key listings caused by [`Handle::poke_all`], so that frequent calls are
+    /// cheap.
     pub fn listing_pause(self, pause: Duration) -> Self {
         Self { listing_pause: pause, ..self }
     }
 
-    /// Starts it in the scope of `shutdown`. When that is cancelled, rounds in flight are dropped where they wait.
+    /// Starts the reconciler as a task of `shutdown`. On shutdown, running rounds are cancelled at their current await
+    /// point.
     pub fn start(self, shutdown: &Shutdown) -> Handle<K> {
         let (name, shared) = (self.name, Arc::new(Shared::default()));
         let (driver, status) = Driver::new(self, Arc::clone(&shared));
@@ -210,27 +218,27 @@ impl<K> fmt::Debug for Row<K> {
 // === impl Handle ===
 
 impl<K: Key> Handle<K> {
-    /// The name of the row.
+    /// Returns the reconciler's name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Looks at `key` as soon as possible. Never waits.
+    /// Schedules a round for `key` as soon as possible. Never blocks.
     pub fn poke(&self, key: K) {
         self.shared.wake(key, Instant::now());
     }
 
-    /// Looks at `key` after `delay` at the latest.
+    /// Schedules a round for `key` after `delay` at the latest.
     pub fn poke_in(&self, key: K, delay: Duration) {
         self.shared.wake(key, Instant::now() + delay.min(LONGEST_DELAY));
     }
 
-    /// Lists the keys anew and looks at all of them.
+    /// Lists the keys again and schedules a round for each.
     pub fn poke_all(&self) {
         self.shared.wake_all();
     }
 
-    /// What the reconciler did last, and what it has before it.
+    /// Returns the reconciler's recent activity and pending work.
     pub fn status(&self) -> Status {
         let mut status = self.status.borrow().clone();
         (status.queue_length, status.in_flight) = self.shared.lengths();

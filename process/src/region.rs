@@ -1,12 +1,13 @@
-//! How a call says in which region it is.
+//! How a gRPC call specifies its region.
 
-/// The metadata that names the region. A call without it is in the deployment's own.
+/// The metadata key that names a call's region. A call without it goes to the installation's default region.
 pub const METADATA: &str = "berth-region";
 
-/// Longest name: that of a label in a host name, which regions are for AWS's clients.
+/// The maximum length of a region name. It is the limit of a DNS label, because AWS clients put the region in host
+/// names.
 const LENGTH: usize = 63;
 
-/// Whether this can be the name of a region: a label of a host name, in lower case.
+/// Returns whether `name` is a valid region name, that is, a lower-case DNS label.
 pub fn is_well_formed(name: &str) -> bool {
     let is_letter_or_digit = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let inside = |byte: u8| is_letter_or_digit(byte) || byte == b'-';

@@ -1,12 +1,12 @@
-//! Spawning, cancelling and draining: the life of every task of a process.
+//! The lifecycle of a process's async tasks: spawning, cancelling and draining.
 //!
-//! A [`Shutdown`] is a scope. What is spawned into it has a name and an [`OnError`]: what its failure does to the
-//! process. Scopes form a tree; cancelling one cancels everything below it, and draining one waits for
-//! everything below it. A task learns of the cancellation through [`Shutdown::token`] and ends itself: no task is
-//! ever aborted, so a write that was begun is finished or fails on its own.
+//! A [`Shutdown`] is a scope. Each task spawned into it has a name and an [`OnError`], which decides how its failure
+//! affects the process. Scopes form a tree: cancelling a scope cancels its descendants, and draining a scope waits for
+//! them. A task observes cancellation through [`Shutdown::token`] and returns by itself. Tasks are never aborted, so a
+//! write in progress either completes or fails normally.
 //!
-//! When a task of kind [`OnError::Shutdown`] fails, the **whole tree** is cancelled, whatever scope the task
-//! was in, and [`Shutdown::failed`] stays true: the process ends with a code that makes its supervisor restart it.
+//! When an [`OnError::Shutdown`] task fails in any scope, the **whole tree** is cancelled and [`Shutdown::failed`]
+//! stays true. The process then exits with a code that makes its supervisor restart it.
 
 mod registry;
 
@@ -26,7 +26,7 @@ use tracing::{debug, error, info, warn};
 use crate::telemetry::chain;
 use registry::Registry;
 
-/// A scope of tasks. Cheap to clone; clones are the same scope.
+/// A cancellation scope for async tasks. Cheap to clone; clones refer to the same scope.
 #[derive(Clone, Debug)]
 pub struct Shutdown {
     process: Arc<Process>,
@@ -34,31 +34,31 @@ pub struct Shutdown {
     tasks: Arc<Registry>,
 }
 
-/// What the failure of a task, an `Err` or a panic, does to the process.
+/// How a task's failure (an `Err` or a panic) affects the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// It is logged, and the process goes on: the task served one connection, one request, one task.
+    /// Log the failure and keep running. For tasks that serve a single connection, request or ECS task.
     Log,
-    /// It is logged, and the process shuts down: without this task the process would only look alive.
+    /// Log the failure and shut down. For tasks without which the process would be running but not working.
     Shutdown,
 }
 
-/// How long after the beginning of its end a process is gone, whatever still holds it. Every drain fits into it, and it fits
-/// into what supervisors allow.
+/// The time from the start of shutdown until the process is forced to exit. It is longer than every drain, and shorter
+/// than the stop timeouts of supervisors.
 const LATEST_END: Duration = Duration::from_secs(12);
 
-/// Tasks that had not ended when the time to drain was over.
+/// The error of a drain that timed out while tasks were still running.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("still running: {}", names.join(", "))]
 pub struct Undrained {
-    /// The tasks' names, sorted; a name that several tasks share is followed by their number.
+    /// The sorted names of the tasks. A name that several tasks share is followed by their count.
     pub names: Vec<String>,
 }
 
-/// An error of any kind that a task may end with.
+/// A boxed error returned by a task.
 pub type TaskError = Box<dyn Error + Send + Sync>;
 
-/// What every scope of one tree shares.
+/// The state shared by all scopes of one tree.
 #[derive(Debug)]
 struct Process {
     token: CancellationToken,
@@ -68,7 +68,7 @@ struct Process {
 // === impl Shutdown ===
 
 impl Shutdown {
-    /// The root of a new tree. A process has one.
+    /// Creates the root scope. A process should have only one.
     #[expect(clippy::new_without_default, reason = "a second tree is never what was meant")]
     pub fn new() -> Self {
         let token = CancellationToken::new();
@@ -76,16 +76,16 @@ impl Shutdown {
         Self { process, token, tasks: Arc::new(Registry::root()) }
     }
 
-    /// Makes sure that the process ends once the tree is cancelled. What is drained does so in time; but a library may
-    /// still be sorting its files, and a collector of traces may not answer. Only what is on the disk counts as
-    /// acknowledged, so nothing is lost with either.
+    /// Forces the process to exit `LATEST_END` after the root scope is cancelled. Drained tasks finish in time, but a
+    /// library may still be reorganising its files, or a trace collector may not respond. Exiting loses nothing,
+    /// because writes are acknowledged only once they are on disk.
     pub fn end_process_in_time(&self) {
         self.end_process_within(LATEST_END);
     }
 
     fn end_process_within(&self, time: Duration) {
         let process = Arc::clone(&self.process);
-        // A thread of its own: a runtime that is being dropped runs no tasks any more.
+        // Use a dedicated thread, because a runtime that is being dropped does not run tasks.
         std::thread::spawn(move || {
             futures::executor::block_on(process.token.cancelled());
             std::thread::sleep(time);
@@ -94,12 +94,12 @@ impl Shutdown {
         });
     }
 
-    /// Cancelled when this scope is to end.
+    /// Returns the token that is cancelled when this scope shuts down.
     pub fn token(&self) -> &CancellationToken {
         &self.token
     }
 
-    /// A scope below this one: cancelled with it, and on its own.
+    /// Creates a child scope. It is cancelled with this scope, and can also be cancelled independently.
     pub fn child(&self) -> Self {
         Self {
             process: Arc::clone(&self.process),
@@ -108,8 +108,8 @@ impl Shutdown {
         }
     }
 
-    /// Runs `future` as a task of this scope, on the current tokio runtime. A task that is spawned after the
-    /// cancellation still runs: it finds its token cancelled, and cleans up.
+    /// Runs `future` as a task of this scope, on the current tokio runtime. A task spawned after cancellation still
+    /// runs, so that it can see the cancelled token and clean up.
     pub fn spawn<F, E>(&self, name: &'static str, on_error: OnError, future: F)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
@@ -118,7 +118,7 @@ impl Shutdown {
         self.supervise(name, on_error, Box::pin(future.map_err(Into::into)));
     }
 
-    /// Knows no type of a task, so that what tokio runs one with is compiled once.
+    /// Spawns a task and handles its failure. Takes a boxed future, so that tokio's spawn code is compiled only once.
     fn supervise(
         &self,
         name: &'static str,
@@ -138,7 +138,7 @@ impl Shutdown {
         });
     }
 
-    /// Cancels this scope and everything below it.
+    /// Cancels this scope and all its descendants.
     pub fn trigger(&self) {
         self.token.cancel();
     }
@@ -152,15 +152,15 @@ impl Shutdown {
             biased;
             // Cancel-safe: the token stays cancelled.
             () = self.token.cancelled() => return,
-            // Cancel-safe: a signal that is not taken here is not needed any more.
+            // Cancel-safe: once another branch wins, a missed signal does not matter.
             () = received(&mut terminate) => info!(signal = "SIGTERM", "shutting down"),
-            // Cancel-safe: as above.
+            // Cancel-safe: once another branch wins, a missed signal does not matter.
             () = received(&mut interrupt) => info!(signal = "SIGINT", "shutting down"),
         }
         self.trigger();
     }
 
-    /// Cancels this scope and waits until every task in it and below it has ended, at most `timeout`.
+    /// Cancels this scope, and waits up to `timeout` for all tasks in it and its descendants to end.
     pub async fn drain(&self, timeout: Duration) -> Result<(), Undrained> {
         self.trigger();
         match tokio::time::timeout(timeout, self.tasks.emptied()).await {
@@ -169,13 +169,13 @@ impl Shutdown {
         }
     }
 
-    /// Whether a task of kind [`OnError::Shutdown`] failed anywhere in the tree.
+    /// Returns whether an [`OnError::Shutdown`] task has failed in any scope of the tree.
     pub fn failed(&self) -> bool {
         self.process.failed.load(Ordering::SeqCst)
     }
 
-    /// An error after the cancellation is what cancelling looks like from inside (a closed channel, a broken
-    /// stream): it is told, but it does not make the end of the process a failure.
+    /// Logs a task's error and applies `on_error`. An error after cancellation is usually caused by it (a closed
+    /// channel, a broken stream), so it is logged but does not mark the process as failed.
     fn on_failure(&self, name: &'static str, on_error: OnError, error: TaskError) {
         let error = chain(&*error);
         match on_error {
@@ -190,7 +190,8 @@ impl Shutdown {
         }
     }
 
-    /// A panic is a bug at any time, so it counts even while shutting down.
+    /// Logs a task's panic and applies `on_error`. A panic is always a bug, so it counts as a failure even during
+    /// shutdown.
     fn on_panic(&self, name: &'static str, on_error: OnError, panic: &str) {
         error!(name, panic, "background task panicked");
         if on_error == OnError::Shutdown {
@@ -204,7 +205,7 @@ impl Shutdown {
     }
 }
 
-/// `None` when the host does not let us listen; the process can then still be ended by its own means.
+/// Installs a signal handler. Returns `None` if that fails; the process can then still trigger its own shutdown.
 fn listen(kind: SignalKind) -> Option<Signal> {
     signal(kind).inspect_err(|error| warn!(%error, ?kind, "cannot listen for a signal")).ok()
 }

@@ -1,8 +1,8 @@
 //! Logs and traces.
 //!
-//! Logs go to stderr, as text or as JSON lines, filtered by an `EnvFilter`. Spans of level INFO and above also
-//! become OpenTelemetry spans; they are sent to a collector when one is configured. Without one they are still
-//! made, unsampled, so that every request has a trace id and a trace that began elsewhere is passed on.
+//! Logs go to stderr, as text or as JSON lines, filtered by an `EnvFilter`. Spans of level INFO and above also become
+//! OpenTelemetry spans, which are exported if a collector is configured. Without a collector they are still created,
+//! unsampled, so that every request has a trace id and incoming traces are propagated.
 //!
 //! Errors are logged once, where they are handled, as `error = %chain(&error)`.
 
@@ -30,70 +30,60 @@ pub use propagation::{set_parent, traceparent};
 use crate::net::Web;
 use crate::tls;
 
-/// What a process tells about itself, and where.
+/// The logging and tracing settings of a process.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The name under which traces appear, such as `berth-controller`.
     pub service_name: &'static str,
-    /// Which records are logged, in the syntax of `EnvFilter`: `info`, `warn,berth_agent=debug`.
+    /// The log filter, in `EnvFilter` syntax, such as `info` or `warn,berth_agent=debug`.
     pub log: String,
-    /// One JSON object a line instead of text.
+    /// Whether to log one JSON object per line instead of text.
     pub json: bool,
     /// The collector that spans are sent to over OTLP/gRPC, such as `http://127.0.0.1:4317`.
     pub otlp_endpoint: Option<String>,
 }
 
-/// Sends what has not been sent yet when it is dropped. Held until the process ends.
+/// A guard that flushes pending spans when it is dropped. Hold it until the process exits.
 #[must_use = "dropping it ends the export of spans"]
 #[derive(Debug)]
 pub struct Guard(SdkTracerProvider);
 
-/// Why telemetry could not be set up.
+/// An error in setting up telemetry.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The log filter does not parse.
     #[error("log filter {filter:?} is not valid")]
     Filter {
-        /// The filter as it was given.
         filter: String,
-        /// What is wrong with it.
         #[source]
         source: ParseError,
     },
-    /// The exporter sends from a tokio runtime, and there is none.
     #[error("exporting spans to {endpoint} requires a tokio runtime")]
     NoRuntime {
-        /// The collector.
         endpoint: String,
     },
-    /// The collector's address does not parse.
+    /// The span exporter cannot be built, for example because the collector's URL is invalid.
     #[error("cannot send spans to {endpoint}")]
     Exporter {
-        /// The collector.
         endpoint: String,
-        /// What is wrong with it.
         #[source]
         source: ExporterBuildError,
     },
-    /// There are no authorities to know the collector by.
+    /// The TLS configuration for verifying the collector's certificate cannot be built.
     #[error("cannot configure TLS for {endpoint}")]
     Trust {
-        /// The collector.
         endpoint: String,
-        /// What is wrong.
         #[source]
         source: tls::Error,
     },
-    /// The process already has telemetry.
     #[error("telemetry is already set up")]
     Twice(#[source] TryInitError),
 }
 
-/// An error and everything that caused it, on one line.
+/// Displays an error and all its sources on one line.
 #[derive(Clone, Copy, Debug)]
 pub struct Chain<'a>(&'a (dyn StdError + 'static));
 
-/// Sets up the process's logs and traces. Within a tokio runtime when spans are to be sent anywhere.
+/// Sets up logging and tracing for the process. Must be called within a tokio runtime if `otlp_endpoint` is set.
 pub fn init(config: &Config) -> Result<Guard, Error> {
     let filter =
         filter(&config.log).map_err(|source| Error::Filter { filter: config.log.clone(), source })?;
@@ -106,10 +96,10 @@ pub fn init(config: &Config) -> Result<Guard, Error> {
     Ok(Guard(provider))
 }
 
-/// What is logged, but never what this library writes below INFO: every request to the container engine, with the secrets
-/// and the credentials of tasks in it.
+/// Builds the log filter from `log`. It always drops bollard's records below INFO, because they contain every request
+/// to Docker, including the secrets and credentials of tasks.
 fn filter<S: Subscriber>(log: &str) -> Result<impl Filter<S> + use<S>, ParseError> {
-    // s3s logs secrets at DEBUG, and every client's mistake at ERROR.
+    // All s3s records are dropped too: s3s logs secrets at DEBUG, and every client error at ERROR.
     let tells_secrets = |record: &Metadata<'_>| {
         record.target().starts_with("s3s")
             || (record.target().starts_with("bollard") && *record.level() > Level::INFO)
@@ -117,7 +107,7 @@ fn filter<S: Subscriber>(log: &str) -> Result<impl Filter<S> + use<S>, ParseErro
     Ok(EnvFilter::try_new(log)?.and(filter_fn(move |record| !tells_secrets(record))))
 }
 
-/// `error` followed by its sources, separated by colons.
+/// Returns a value that displays `error` followed by its sources, separated by colons.
 pub fn chain<'a>(error: &'a (dyn StdError + 'static)) -> Chain<'a> {
     Chain(error)
 }
@@ -131,7 +121,7 @@ fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
     }
     let builder = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
     let builder = match endpoint.parse::<Uri>() {
-        // The library's own connections trust nobody.
+        // Use our own channel, because the exporter's default channel trusts no CAs.
         Ok(url) if url.scheme_str() == Some("https") => {
             let web = Web::new(None).map_err(|source| Error::Trust { endpoint: endpoint.clone(), source })?;
             builder.with_channel(web.channel(&url))
@@ -147,12 +137,14 @@ fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
         .build())
 }
 
-/// Makes span contexts and sends nothing. A trace that somebody else samples stays sampled when it passes.
+/// Returns a tracer provider that creates span contexts but exports nothing. A trace that the caller sampled stays
+/// sampled when it is propagated.
 fn unexported() -> SdkTracerProvider {
     SdkTracerProvider::builder().with_sampler(Sampler::ParentBased(Box::new(Sampler::AlwaysOff))).build()
 }
 
-/// The level is fixed, whatever is logged: a quieter log must not cut traces short.
+/// Returns the OpenTelemetry layer. Its level is fixed at INFO, so that a stricter log filter does not drop spans from
+/// traces.
 fn spans<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
@@ -229,7 +221,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_collector_may_be_behind_tls() {
         let provider = tracer_provider(&config("info", Some("https://127.0.0.1:4317"))).unwrap();
-        // Nobody is there, and nothing was to be sent.
+        // No collector is listening, but there are no spans to flush.
         tokio::task::spawn_blocking(move || drop(provider)).await.unwrap();
     }
 
@@ -243,7 +235,8 @@ mod tests {
         assert!(text.starts_with(r#"log filter "=" is not valid: "#), "{text}");
     }
 
-    /// The exporter waits on a thread of its own for what the runtime's threads do.
+    /// Needs a multi-threaded runtime, because the exporter's own thread blocks on I/O that the runtime's threads
+    /// perform.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn spans_are_sent_to_the_collector_at_the_latest_when_the_guard_drops() {
         let (seen, mut calls) = mpsc::unbounded_channel();

@@ -1,12 +1,11 @@
-//! Certificates: the cluster's own authority, and what it issues.
+//! TLS: the installation's private CA, and the certificates that it issues.
 //!
-//! A certificate is issued for [`SERVER_NAME`] beside the addresses it serves, and Berth's own clients check that
-//! name and no other. So a host may be reached by any address, behind any NAT, and still proves that it belongs
-//! to the cluster.
+//! A server certificate contains [`SERVER_NAME`] in addition to the server's addresses, and Berth's own clients verify
+//! only that name. A server can therefore be reached at any address, behind any NAT, and still prove that it belongs to
+//! the installation.
 //!
-//! Certificates do not expire. An authority exists for one cluster, is trusted by nobody else and is replaced by
-//! issuing anew; an expiry date would only bring down a cluster on its anniversary, and keep out a host whose
-//! clock is wrong.
+//! Certificates do not expire. The CA serves one installation, is trusted nowhere else, and is replaced by reissuing.
+//! An expiry date would only cause an outage when it is reached, and lock out hosts whose clock is wrong.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,29 +28,31 @@ pub use pin::Pin;
 pub use server::ServerCertificate;
 pub use trust::Trust;
 
-/// A client whose CA is up to this many rotations old still verifies a controller. webpki follows at most six intermediates.
+/// The maximum number of cross-certificates in a chain. A client whose CA is up to this many rotations old can still
+/// verify a controller. webpki follows at most six intermediates.
 const CROSS_CERTIFICATES: usize = 4;
 
-/// The name that every certificate of a cluster carries and every client checks.
+/// The DNS name that every controller certificate contains, and that Berth's clients verify.
 pub const SERVER_NAME: &str = "berth";
 
-/// The name that every proxy has for the others.
+/// The DNS name in every proxy certificate, by which proxies authenticate each other.
 pub const PROXY_NAME: &str = "proxy.berth";
 
-/// All that controllers and agents speak among themselves.
+/// The ALPN id of HTTP/2, the only protocol used between controllers and agents.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 
-/// What clients of the AWS API speak.
+/// The ALPN id of HTTP/1.1, which clients of the AWS API use.
 pub(crate) const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// The cluster's own certificate authority.
+/// The installation's private certificate authority.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// What clients trust.
+    /// The CA certificate, which clients trust.
     pub certificate_pem: String,
-    /// What certificates are signed with. Secret.
+    /// The CA's private key. Secret.
     pub key_pem: String,
-    /// This CA signed by its predecessor, that one by its own, and so on.
+    /// The cross-certificates, newest first: this CA signed by its predecessor, the predecessor signed by the CA before
+    /// it, and so on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cross_certificates: Vec<String>,
 }
@@ -61,46 +62,38 @@ pub struct Authority {
 pub struct Certificate {
     /// The certificate, followed by its chain.
     pub certificate_pem: String,
-    /// Its key. Secret.
+    /// The certificate's private key. Secret.
     pub key_pem: String,
 }
 
-/// Why a certificate could not be made or used.
+/// An error in creating or using a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The authority could not be made.
     #[error("cannot generate the authority {common_name:?}")]
     Generate {
-        /// Its name.
         common_name: String,
-        /// What failed.
         #[source]
         source: rcgen::Error,
     },
-    /// A certificate could not be issued.
     #[error("cannot issue a certificate for {}", names.join(", "))]
     Issue {
-        /// The names it was to carry.
         names: Vec<String>,
-        /// What failed.
         #[source]
         source: rcgen::Error,
     },
-    /// What should be a certificate or a key in PEM is not.
+    /// A certificate or key is not valid PEM.
     #[error("{what} is not valid PEM")]
     Pem {
-        /// Which of them.
+        /// A description of the certificate or key, for the error message.
         what: &'static str,
-        /// What is wrong with it.
         #[source]
         source: pem::Error,
     },
-    /// The TLS library refused a certificate or a key.
+    /// rustls rejected a certificate or key.
     #[error("cannot use {what}")]
     Rejected {
-        /// Which of them.
+        /// A description of the certificate or key, for the error message.
         what: &'static str,
-        /// Why.
         #[source]
         source: rustls::Error,
     },
@@ -109,12 +102,13 @@ pub enum Error {
 // === impl Authority ===
 
 impl Authority {
-    /// A new authority with a key of its own.
+    /// Generates a self-signed CA with a new key.
     pub fn generate(common_name: &str) -> Result<Self, Error> {
         Self::create(common_name, None)
     }
 
-    /// A CA to replace this one. Clients that trust only this one can verify what the new one issues.
+    /// Generates the next CA, cross-signed by this CA, so that clients that trust only this CA can verify the new CA's
+    /// certificates.
     pub fn successor(&self, common_name: &str) -> Result<Self, Error> {
         Self::create(common_name, Some(self))
     }
@@ -129,7 +123,7 @@ impl Authority {
         let certificate = params.self_signed(&key).map_err(failed)?;
         let mut cross_certificates = Vec::new();
         if let Some(predecessor) = predecessor {
-            // Later CAs will be below this one in a chain.
+            // Remove the path length limit, because later CAs will be below this cross-certificate in a chain.
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.use_authority_key_identifier_extension = true;
             let issuer = predecessor.issuer().map_err(failed)?;
@@ -144,13 +138,13 @@ impl Authority {
         Issuer::from_ca_cert_pem(&self.certificate_pem, KeyPair::from_pem(&self.key_pem)?)
     }
 
-    /// A server certificate with a new key for `names`, each a DNS name or an IP address, and for [`SERVER_NAME`].
+    /// Issues a server certificate, with a new key, for [`SERVER_NAME`] and `names` (DNS names or IP addresses).
     pub fn issue(&self, names: &[String]) -> Result<Certificate, Error> {
         self.sign(names).map_err(|source| Error::Issue { names: names.to_vec(), source })
     }
 
-    /// A certificate with a new key for a proxy, by which others know it whichever of both begins: for [`PROXY_NAME`] alone, so that nobody takes
-    /// it for a controller.
+    /// Issues a proxy certificate with a new key, valid for both server and client authentication. It contains only
+    /// [`PROXY_NAME`], so that a proxy cannot pose as a controller.
     pub fn issue_for_proxy(&self) -> Result<Certificate, Error> {
         let names = vec![PROXY_NAME.to_owned()];
         let uses = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -196,7 +190,7 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// What a client needs to check that a server belongs to the cluster of the authority `ca_pem`.
+/// Returns a TLS client configuration that accepts only servers with a certificate from the CA in `ca_pem`.
 pub fn client_config(ca_pem: &str) -> Result<ClientConfig, Error> {
     const AUTHORITY: &str = "the cluster's authority";
     let rejected = |source| Error::Rejected { what: AUTHORITY, source };
@@ -213,13 +207,13 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// What a client needs to ask servers that are not the cluster's: it trusts whom this system trusts, and the authorities
-/// in `extra_pem`. What is spoken is up to whoever connects.
+/// Returns a TLS client configuration for external servers. It trusts the system's CAs and those in `extra_pem`. The
+/// caller sets the ALPN protocols.
 pub(crate) fn web_config(extra_pem: Option<&str>) -> Result<ClientConfig, Error> {
     const EXTRA: &str = "an authority that is to be trusted";
     let rejected = |source| Error::Rejected { what: EXTRA, source };
     let mut roots = RootCertStore::empty();
-    // A system has authorities by the hundred: one that cannot be read is no reason to trust none.
+    // Skip unparsable system CAs: there are hundreds, and one bad certificate must not disable the rest.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     for certificate in extra_pem.map(|pem| parse(EXTRA, pem)).transpose()?.unwrap_or_default() {
         roots.add(certificate).map_err(rejected)?;
@@ -228,7 +222,7 @@ pub(crate) fn web_config(extra_pem: Option<&str>) -> Result<ClientConfig, Error>
     Ok(builder.map_err(rejected)?.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// At least one certificate.
+/// Parses PEM certificates. Returns an error if there are none.
 fn parse(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match parsed {
@@ -239,7 +233,8 @@ fn parse(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>,
     }
 }
 
-/// Named here and not installed for the process: a library that installs another cannot change ours.
+/// Returns the crypto provider. It is passed explicitly rather than installed as the process default, so that a library
+/// that installs another default cannot affect Berth.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

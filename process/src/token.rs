@@ -1,8 +1,8 @@
-//! The short-lived tokens that gRPC requests carry.
+//! The short-lived tokens that authenticate gRPC requests.
 //!
-//! A client signs a token with the secret of its access key; the server looks up the secret by the access key id
-//! that the token names, and verifies. The secret never travels. A token is a JWT signed with HMAC-SHA256, sent
-//! as the metadata `authorization: Bearer <token>`.
+//! A client signs a token with its secret access key. The server looks up the secret by the access key id in the token,
+//! and verifies the signature. The secret is never sent. A token is a JWT signed with HMAC-SHA256, sent as the metadata
+//! `authorization: Bearer <token>`.
 
 mod host_key;
 pub mod proof;
@@ -19,13 +19,13 @@ use crate::entropy::Entropy;
 pub use host_key::{HostKey, verify_host};
 pub use signer::{Key, Signer};
 
-/// The metadata that a token travels in.
+/// The gRPC metadata key that carries the token.
 pub const METADATA: &str = "authorization";
 
-/// The metadata that carries the session token of temporary credentials.
+/// The gRPC metadata key that carries the session token of temporary credentials.
 pub const SESSION_METADATA: &str = "x-amz-security-token";
 
-/// How far the clocks of two hosts may differ.
+/// The clock skew that is tolerated between a token's signer and its verifier.
 pub const LEEWAY: Duration = Duration::from_secs(60);
 
 /// The longest lifetime that [`verify`] accepts, apart from [`LEEWAY`]. It limits the use of a leaked token.
@@ -33,35 +33,32 @@ pub const MAX_LIFETIME: Duration = Duration::from_secs(300);
 
 const SCHEME: &str = "Bearer ";
 
-/// What a token says. Times are in seconds since the Unix epoch.
+/// The JWT claims of a token. Times are in seconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The access key that signed it.
+    /// The id of the access key that signed the token.
     #[serde(rename = "iss")]
     pub access_key_id: String,
-    /// When it was made.
     #[serde(rename = "iat")]
     pub issued_at: i64,
-    /// From when it is valid.
+    /// The start of the token's validity.
     #[serde(rename = "nbf")]
     pub not_before: i64,
-    /// Until when it is valid.
+    /// The end of the token's validity.
     #[serde(rename = "exp")]
     pub expires_at: i64,
-    /// Its own id.
+    /// The token's unique id.
     #[serde(rename = "jti")]
     pub id: String,
 }
 
-/// Why a token is not accepted.
+/// The reason why a token is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The request carries no token.
     #[error(
         "the request has no bearer token: send `authorization: Bearer TOKEN`, with a token from `berth token`"
     )]
     Missing,
-    /// It is not a token of this kind.
     #[error("the token is malformed: expected a JWT signed with HS256, as printed by `berth token`")]
     Malformed,
     /// A claim or header field is missing or has the wrong type.
@@ -69,30 +66,26 @@ pub enum Error {
         "the token is invalid: {0}; it needs the string claims iss and jti, and the integer claims iat, nbf and exp"
     )]
     Invalid(String),
-    /// It is valid for longer than [`MAX_LIFETIME`].
+    /// The token's lifetime exceeds [`MAX_LIFETIME`].
     #[error("the token's lifetime is {lifetime_s} seconds; the maximum is {}", MAX_LIFETIME.as_secs())]
     Lifetime {
-        /// From its creation to its expiry.
+        /// The seconds from the token's creation to its expiry.
         lifetime_s: i64,
     },
-    /// It was not signed with this secret.
     #[error("the token's signature does not match")]
     Signature,
-    /// Its time is over.
     #[error("the token expired {expired_s} seconds ago")]
     Expired {
-        /// How long ago.
         expired_s: i64,
     },
-    /// Its time has not come: the two hosts' clocks disagree.
+    /// The token is not valid yet, which means that the client's and the server's clocks disagree.
     #[error("the token is not valid for another {early_s} seconds: check the clocks of both hosts")]
     Early {
-        /// How long from now.
         early_s: i64,
     },
 }
 
-/// A token of `access_key_id`, valid from now for `ttl`.
+/// Returns a token for `access_key_id`, signed with `secret` and valid for `ttl` from `now_unix_ms`.
 pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) -> String {
     let claims = claims(access_key_id, now_unix_ms, ttl);
     let key = EncodingKey::from_secret(secret.as_bytes());
@@ -100,13 +93,13 @@ pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) 
         .expect("an HMAC takes any key and any text")
 }
 
-/// The access key that `token` claims to be of. Nothing is verified: it serves to find the secret.
+/// Returns the access key id in `token` without verifying the token, so that the caller can look up the secret.
 pub fn access_key_id(token: &str) -> Result<String, Error> {
     let decoded = jsonwebtoken::dangerous::insecure_decode::<Claims>(token);
     decoded.map(|decoded| decoded.claims.access_key_id).map_err(|error| refusal(&error))
 }
 
-/// Checks the signature in constant time, then the validity, and returns what the token says.
+/// Verifies the token's signature in constant time, then its validity period, and returns its claims.
 pub fn verify(token: &str, secret: &str, now_unix_ms: i64) -> Result<Claims, Error> {
     let key = DecodingKey::from_secret(secret.as_bytes());
     let decoded = jsonwebtoken::decode::<Claims>(token, &key, &signature_only());
@@ -140,14 +133,15 @@ fn check_times(claims: Claims, now_unix_ms: i64) -> Result<Claims, Error> {
     Ok(claims)
 }
 
-/// The token that a request's metadata carries.
+/// Returns the bearer token in a request's metadata.
 pub fn bearer(metadata: &MetadataMap) -> Result<&str, Error> {
     let value = metadata.get(METADATA).ok_or(Error::Missing)?;
     let value = value.to_str().map_err(|_binary| Error::Malformed)?;
     value.strip_prefix(SCHEME).ok_or(Error::Missing)
 }
 
-/// The library would compare times with the host's own clock; we compare with the injected one.
+/// Returns validation settings that check only the signature. jsonwebtoken would check times against the system clock,
+/// so `check_times` checks them against the injected clock instead.
 fn signature_only() -> Validation {
     let mut validation = Validation::new(Algorithm::HS256);
     validation.required_spec_claims.clear();

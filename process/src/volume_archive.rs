@@ -18,9 +18,9 @@ pub type Digest = [u8; 32];
 /// The checksums at the end of an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trailer {
-    /// Of the tar archive.
+    /// The SHA-256 of the tar archive.
     pub archive: Digest,
-    /// Of the files, as they must be after unpacking. A live backup has none.
+    /// The digest that the file tree must have after unpacking. `None` for a live backup.
     pub tree: Option<Digest>,
 }
 
@@ -45,7 +45,7 @@ pub fn verify(mut from: impl Read, mut to: impl Write) -> io::Result<Trailer> {
         if read == 0 {
             break;
         }
-        // The last bytes so far may be the trailer.
+        // Hold back the last `TRAILER_BYTES` read so far, because they may be the trailer.
         let passed = (held + read).saturating_sub(TRAILER_BYTES);
         digest.update(&buffer[..passed]);
         to.write_all(&buffer[..passed])?;
@@ -61,7 +61,7 @@ pub fn verify(mut from: impl Read, mut to: impl Write) -> io::Result<Trailer> {
     Ok(trailer)
 }
 
-/// The result of a SHA-256 computation.
+/// Finishes a SHA-256 computation and returns the digest.
 pub fn finish(digest: Context) -> Digest {
     digest.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
@@ -69,7 +69,7 @@ pub fn finish(digest: Context) -> Digest {
 // === impl Trailer ===
 
 impl Trailer {
-    /// The last block of an archive.
+    /// Encodes the trailer as the archive's last block.
     pub fn to_bytes(self) -> Vec<u8> {
         let mut block = [&MAGIC[..], &self.archive, &self.tree.unwrap_or_default()].concat();
         block.resize(TRAILER_BYTES, 0);

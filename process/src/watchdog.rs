@@ -1,11 +1,11 @@
 //! Ends a process that makes no progress, so that its supervisor restarts it.
 //!
-//! A task sends probes through the main loops of the process. A thread outside every runtime watches that task, and so also
-//! notices a deadlock of all runtime threads. It counts its own ticks instead of measuring time, so a process that was stopped
-//! or suspended loses only one. Each round of probes also sends a keep-alive to systemd (`WatchdogSec=`), which covers a
-//! process that is stopped for good.
+//! A task sends probes through the main loops of the process. A thread outside every runtime watches that task, so it
+//! also detects a deadlock of all runtime threads. The thread counts its own ticks instead of measuring time, so
+//! stopping or suspending the process costs only one tick. Each round of probes also sends a keep-alive to systemd
+//! (`WatchdogSec=`), which covers a process that is never resumed.
 //!
-//! Probes do not depend on other processes: a restart does not bring back a quorum or a container runtime.
+//! Probes do not depend on other processes, because a restart does not bring back a quorum or a container runtime.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -18,21 +18,22 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::shutdown::{OnError, Shutdown};
 
-/// Rounds of probes per timeout, which leaves most of the timeout to a slow probe.
+/// The number of probe rounds per watchdog timeout. Frequent rounds leave most of the timeout for a slow probe.
 const ROUNDS: u32 = 6;
 
-/// The timeout without systemd. It is far longer than an overloaded host delays a thread.
+/// The watchdog timeout without systemd. It is far longer than any scheduling delay on an overloaded host.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// With systemd the process gives up before it is killed, so that it can say why, but no sooner than this.
+/// The minimum watchdog timeout under systemd. The timeout is set below systemd's, so that the process can log what is
+/// stuck before it is killed.
 const SHORTEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// What is stuck if no probe is under way: the task that sends them does not run.
+/// The name reported as stuck when no probe is running, which means that the probing task is not being scheduled.
 const RUNTIME: &str = "the runtime's threads";
 
-/// Completes once a part of the process has shown progress.
+/// A liveness probe. Its future completes once a component of the process has made progress.
 type Probe = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 
 type NamedProbe = (&'static str, Arc<Probe>);
@@ -43,18 +44,18 @@ pub struct Watchdog {
     probes: Arc<Mutex<Vec<NamedProbe>>>,
 }
 
-/// What the watching thread sees of the task.
+/// The progress of the probing task, as read by the watchdog thread.
 struct Progress {
     waits_for: &'static str,
-    /// Since it last advanced.
+    /// The number of ticks since the probing task last advanced.
     ticks: u64,
 }
 
 // === impl Watchdog ===
 
 impl Watchdog {
-    /// Watches until `shutdown`. Until a probe is added, it checks only that tasks are scheduled. It does nothing on a
-    /// single-threaded runtime, where time may be simulated.
+    /// Starts the watchdog, which runs until `shutdown`. Until a probe is added, it checks only that tasks are
+    /// scheduled. It does nothing on a single-threaded runtime, where time may be simulated.
     pub fn start(shutdown: &Shutdown) -> Self {
         let watchdog = Self::default();
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
@@ -81,7 +82,7 @@ impl Watchdog {
         watchdog
     }
 
-    /// Adds a probe. `name` says in the log what was stuck.
+    /// Adds a probe. If the probe hangs, `name` is logged as the stuck component.
     pub fn require(
         &self,
         name: &'static str,
@@ -104,7 +105,8 @@ impl Watchdog {
     }
 }
 
-/// Returns what is stuck after so many ticks without progress, or nothing when the task has ended.
+/// Returns the name of the stuck component after `ticks` ticks without progress, or `None` once the probing task has
+/// ended.
 fn watch(progress: &Weak<Mutex<Progress>>, ticks: u64, mut tick: impl FnMut()) -> Option<&'static str> {
     loop {
         tick();
@@ -118,7 +120,7 @@ fn watch(progress: &Weak<Mutex<Progress>>, ticks: u64, mut tick: impl FnMut()) -
 }
 
 fn end_process(stuck: &'static str, timeout: Duration) -> ! {
-    // The log may be what is stuck, so another thread writes to it.
+    // Log from another thread, because logging itself may be stuck.
     let seconds = timeout.as_secs();
     let report = move || tracing::error!(stuck, seconds, "the process has made no progress; exiting");
     drop(std::thread::Builder::new().spawn(report));

@@ -1,5 +1,5 @@
-//! The images and S3 objects after the state of a backup, read as a stream: `DIGEST SIZE\n` and the content for each, and
-//! then `END COUNT\n`.
+//! Reads the blobs (images and S3 objects) that follow the state in a backup, as a stream. Each blob is `DIGEST SIZE\n`
+//! followed by its content, and `END COUNT\n` ends the list.
 
 use std::io::{BufRead, Read as _};
 
@@ -10,9 +10,9 @@ use super::{Error, hex, read_line};
 const END: &str = "END";
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// The blobs of a backup. Each is checked against its digest when its end is reached.
+/// A streaming reader of a backup's blobs. Each blob is verified against its digest when its end is reached.
 pub struct Blobs<R> {
-    /// None after the last one, and in a backup without images.
+    /// The remaining input. `None` after the last blob, and for a backup without images.
     input: Option<R>,
     current: Option<Current>,
     count: u64,
@@ -24,13 +24,13 @@ struct Current {
     hash: Context,
 }
 
-/// What comes before the content of a blob.
+/// Returns the `DIGEST SIZE` line that precedes the content of a blob.
 #[must_use]
 pub fn blob_head(digest: &str, size: u64) -> Vec<u8> {
     format!("{digest} {size}\n").into_bytes()
 }
 
-/// What comes after the last of `count` blobs.
+/// Returns the `END COUNT` line that follows the last of `count` blobs.
 #[must_use]
 pub fn end(count: u64) -> Vec<u8> {
     blob_head(END, count)
@@ -43,7 +43,7 @@ impl<R: BufRead> Blobs<R> {
         Self { input, current: None, count: 0 }
     }
 
-    /// Skips the rest of the current blob, and returns the digest of the next.
+    /// Skips the rest of the current blob. Returns the digest of the next blob, or `None` after the last.
     pub fn next_blob(&mut self) -> Result<Option<String>, Error> {
         while self.next_chunk()?.is_some() {}
         let Some(input) = &mut self.input else { return Ok(None) };
@@ -64,7 +64,7 @@ impl<R: BufRead> Blobs<R> {
         Ok(Some(name.to_owned()))
     }
 
-    /// The next bytes of the current blob; none at its end.
+    /// Returns the next chunk of the current blob, or `None` at its end.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if let Some(ended) = self.current.take_if(|current| current.left == 0) {
             return if hex(ended.hash.finish().as_ref()) == ended.hex {
@@ -84,7 +84,7 @@ impl<R: BufRead> Blobs<R> {
         Ok(Some(chunk))
     }
 
-    /// Checks all remaining blobs, and returns how many the backup has.
+    /// Verifies all remaining blobs, and returns the total number of blobs in the backup.
     pub fn verify(mut self) -> Result<u64, Error> {
         while self.next_blob()?.is_some() {}
         Ok(self.count)

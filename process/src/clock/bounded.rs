@@ -1,10 +1,10 @@
 //! A wall clock that is checked against the monotonic clock.
 //!
-//! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's clock
-//! comes back or the owner decides to [follow](Bounded::follow) it.
+//! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's
+//! clock is corrected or the owner decides to [follow](Bounded::follow) the jump.
 //!
-//! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured by a second reading,
-//! the *expiry time*, which ignores a long jump forward for some more hours.
+//! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured with a second
+//! time, the *expiry time*, which ignores a long forward jump for several more hours.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +14,33 @@ use tokio::time::Instant;
 
 use super::{Clock, Source, millis};
 
-/// A step of up to this size is followed at once. Time daemons make such steps in normal operation.
+/// The largest step of the host's clock that is followed immediately. Time daemons make steps of this size in normal
+/// operation.
 pub const STEP_MS: i64 = 5_000;
 
-/// Expiry time ignores a jump forward of more than this. Less makes little difference to retention periods of days.
+/// Forward jumps longer than this are ignored by the expiry time, which drives deletion by age. Shorter jumps barely
+/// affect retention periods of days.
 const LONG_JUMP_MS: i64 = 3_600_000;
 
-/// For how long it does. An operator has this much time to notice, and what has expired piles up meanwhile.
+/// How long the expiry time ignores a long forward jump. An operator has this long to notice the wrong clock; meanwhile
+/// expired data accumulates.
 pub const EXPIRY_HOLD: Duration = Duration::from_secs(6 * 3_600);
 
-/// The checked clock of one process. Cheap to clone; clones are the same.
+/// A process's wall clock that ignores sudden jumps of the host's clock. Cheap to clone; clones share their state.
 #[derive(Clone, Debug)]
 pub struct Bounded(Arc<Shared>);
 
-/// Expiry time at one moment. A process stores it, because it has no monotonic clock across a restart.
+/// A reading of the expiry time, which drives deletion by age. A process persists it, because the monotonic clock does
+/// not survive a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
-    /// The time.
     pub unix_ms: i64,
-    /// For how much longer it ignores a jump; 0 if it does not.
+    /// How much longer the expiry time ignores a clock jump, or 0 if it is not ignoring one.
     pub hold_ms: u64,
 }
 
-/// Which of the two times a [`Clock`] reads.
+/// Selects whether a [`Clock`] returns the bounded time or the expiry time.
 #[derive(Clone, Copy)]
 pub(super) enum Reading {
     Now,
@@ -52,13 +55,13 @@ struct Shared {
 
 #[derive(Debug)]
 struct State {
-    /// The last reading of the host's clock that was accepted.
+    /// The last accepted reading of the host's clock.
     accepted: Anchor,
-    /// The time before a long jump, and until when expiry time continues from it.
+    /// The time before a long forward jump, and the instant until which the expiry time continues from it.
     hold: Option<(Anchor, Instant)>,
 }
 
-/// A time of day that continues on the monotonic clock.
+/// A wall-clock reading paired with a monotonic instant, from which later times can be extrapolated.
 #[derive(Clone, Copy, Debug)]
 struct Anchor {
     unix_ms: i64,
@@ -68,34 +71,35 @@ struct Anchor {
 // === impl Bounded ===
 
 impl Bounded {
-    /// Starts at the time of `host`.
+    /// Creates a bounded clock that starts at the current time of `host`.
     pub fn new(host: Clock) -> Self {
         let state = Mutex::new(State { accepted: Anchor::now(host.unix_ms()), hold: None });
         Self(Arc::new(Shared { host, state }))
     }
 
-    /// The host's clock, unchecked.
+    /// Returns the host's clock, without protection against jumps.
     pub fn host(&self) -> &Clock {
         &self.0.host
     }
 
-    /// The time without the jumps that were not followed.
+    /// Returns a clock that ignores jumps of the host's clock until [`Self::follow`] accepts them.
     pub fn clock(&self) -> Clock {
         Clock(Source::Bounded(self.clone(), Reading::Now))
     }
 
-    /// The time by which things are deleted for their age. It is never ahead of [`Self::clock`].
+    /// Returns the clock for deleting data by age. It is never ahead of [`Self::clock`].
     pub fn expiry_clock(&self) -> Clock {
         Clock(Source::Bounded(self.clone(), Reading::Expiry))
     }
 
-    /// How far the host's clock has jumped ahead, or back if it is negative.
+    /// Returns the size of the clock jump that is being ignored: positive if the host's clock is ahead, negative if
+    /// behind. `None` if there is no jump.
     pub fn jump_ms(&self) -> Option<i64> {
         let (time, host) = self.read(&mut self.0.state.lock());
         (host != time).then(|| host.saturating_sub(time))
     }
 
-    /// Accepts the host's clock as it is now.
+    /// Accepts the current time of the host's clock, including any jump.
     pub fn follow(&self) {
         let mut state = self.0.state.lock();
         let (before, host) = self.read(&mut state);
@@ -105,15 +109,16 @@ impl Bounded {
         }
     }
 
-    /// Expiry time now.
+    /// Returns the current expiry time, which drives deletion by age.
     pub fn expiry(&self) -> Expiry {
         let mut state = self.0.state.lock();
         let (time, _host) = self.read(&mut state);
         state.expiry(time)
     }
 
-    /// Continues from the expiry time of an earlier run. A long downtime looks exactly like a jump, and is treated as one.
-    /// It does not prolong a hold: a host that is switched off every night would never delete anything.
+    /// Resumes from the expiry time stored by an earlier run. A long downtime is indistinguishable from a forward jump,
+    /// so it starts a hold on the expiry time. A hold in progress is not extended: otherwise a host that is switched
+    /// off every night would never delete anything.
     pub fn resume(&self, stored: Expiry) {
         let mut state = self.0.state.lock();
         let is_long = self.read(&mut state).0.saturating_sub(stored.unix_ms) > LONG_JUMP_MS;
@@ -129,7 +134,7 @@ impl Bounded {
         }
     }
 
-    /// The checked time, and the host's.
+    /// Returns the bounded time and the host's time, in Unix milliseconds.
     fn read(&self, state: &mut State) -> (i64, i64) {
         let host = Anchor::now(self.0.host.unix_ms());
         let expected = state.accepted.continued(host.at);
@@ -148,7 +153,7 @@ impl State {
             unix_ms: from.continued(now),
             hold_ms: millis(until - now).unsigned_abs(),
         });
-        // Once the clock is corrected there is nothing to hold.
+        // Stop holding the expiry time back once the clock has been corrected.
         let held = held.filter(|held| time.saturating_sub(held.unix_ms) > LONG_JUMP_MS);
         held.unwrap_or(Expiry { unix_ms: time, hold_ms: 0 })
     }

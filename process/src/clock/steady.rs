@@ -1,7 +1,9 @@
-//! Time for what many write down together: it never goes back, whatever the host's clock does.
+//! A wall clock for timestamps that several hosts write to shared state. It never goes backwards, whatever the host's
+//! clock does.
 //!
-//! Hosts boot with wrong clocks, and somebody puts them right. Whoever compares with what was written an hour ahead would
-//! wait an hour. So time goes on from the newest that anybody wrote, at half its speed until the clock has caught up.
+//! Hosts can boot with a wrong clock that is corrected later. Code that compares the time with a timestamp written an
+//! hour ahead would wait for an hour. So this clock continues from the newest written timestamp, at half speed, until
+//! the host's clock has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +14,23 @@ use tracing::warn;
 
 use super::{Clock, millis};
 
-/// A clock that is behind by more than this is told of, this often.
+/// The lag of the host's clock above which a warning is logged, at most once per `TELL_EVERY`.
 const WORTH_TELLING_MS: i64 = 5_000;
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// Tells a time that never goes back. Cheap to clone; clones tell the same time.
+/// A wall clock that never goes backwards. Cheap to clone; clones return the same time.
 #[derive(Clone, Debug)]
 pub struct Steady {
     clock: Clock,
     ahead: Arc<Mutex<Option<Ahead>>>,
 }
 
-/// What was written, while the clock is behind it.
+/// The written timestamp from which time continues while the host's clock is behind it.
 #[derive(Clone, Copy, Debug)]
 struct Ahead {
     unix_ms: i64,
     since: Instant,
-    /// The newest written time that was seen since.
+    /// The newest written timestamp seen so far, used to detect a reset.
     newest: i64,
     told: Option<Instant>,
 }
@@ -36,13 +38,14 @@ struct Ahead {
 // === impl Steady ===
 
 impl Steady {
-    /// Follows this clock as long as it goes forward.
+    /// Creates a steady clock that follows `clock` as long as it moves forward.
     pub fn new(clock: Clock) -> Self {
         Self { clock, ahead: Arc::default() }
     }
 
-    /// Milliseconds since the Unix epoch; no less than the newest time that anybody wrote. If that goes back, somebody has
-    /// reset it, and this time goes back too. It is read under the lock, so that a late caller is not taken for a reset.
+    /// Returns the milliseconds since the Unix epoch, but no less than `newest()`, the newest timestamp that any host
+    /// wrote. If `newest()` decreases, the time was deliberately reset, and this clock goes back too. `newest` is
+    /// called under the lock, so that a slow caller's stale value is not mistaken for a reset.
     pub fn unix_ms(&self, newest: impl FnOnce() -> i64) -> i64 {
         let mut ahead = self.ahead.lock();
         let (newest, clock, now) = (newest(), self.clock.unix_ms(), Instant::now());
@@ -86,7 +89,7 @@ mod tests {
             hand.advance(time);
             tokio::time::advance(time).await;
         };
-        // Somebody wrote with a clock that was a minute ahead.
+        // Another host wrote a timestamp with a clock that was a minute ahead.
         let newest = START + 60_000;
         assert_eq!(steady.unix_ms(|| newest), newest);
         for second in 1..=10 {

@@ -1,4 +1,4 @@
-//! Durations as people write them.
+//! Human-readable durations in configuration, such as `1h30m`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::quantity::{Notation, ParseError};
 
-/// A duration above zero, to the millisecond: `500ms`, `10s`, `5m`, `1h30m`, `7d`.
+/// A positive duration with millisecond precision, written as `500ms`, `10s`, `5m`, `1h30m` or `7d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NonZeroDuration(Duration);
@@ -22,7 +22,7 @@ const NOTATION: Notation = Notation {
 // === impl NonZeroDuration ===
 
 impl NonZeroDuration {
-    /// `None` when it is shorter than a millisecond. What is finer than a millisecond is cut off.
+    /// Truncates `duration` to whole milliseconds. Returns `None` if it is shorter than a millisecond.
     pub const fn new(duration: Duration) -> Option<Self> {
         let ms = duration.as_millis();
         if ms == 0 || ms > u64::MAX as u128 {
@@ -31,17 +31,17 @@ impl NonZeroDuration {
         Some(Self(Duration::from_millis(ms as u64)))
     }
 
-    /// For defaults: `NonZeroDuration::from_secs(10)`. Zero does not compile in a constant, and panics elsewhere.
+    /// Creates a duration in seconds, for default values. Zero is a compile error in a constant, and panics elsewhere.
     pub const fn from_secs(seconds: u64) -> Self {
         Self::new(Duration::from_secs(seconds)).expect("a default is above zero")
     }
 
-    /// For defaults below a second. Zero does not compile in a constant, and panics elsewhere.
+    /// Creates a duration in milliseconds, for default values. Zero is a compile error in a constant, and panics
+    /// elsewhere.
     pub const fn from_millis(ms: u64) -> Self {
         Self::new(Duration::from_millis(ms)).expect("a default is above zero")
     }
 
-    /// The duration.
     pub const fn get(self) -> Duration {
         self.0
     }

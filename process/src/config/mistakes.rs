@@ -1,8 +1,8 @@
-//! Finds every mistake of a TOML text, though serde stops at the first.
+//! Finds all errors in a TOML document, although serde stops at the first.
 //!
-//! What serde refuses has a place in the text. The value there is taken out, which leaves its default, and the
-//! rest is read again, until nothing is refused. Each turn takes out at least one value, so it ends. A member that
-//! has no default cannot be taken out of the top: there the search ends with what it has found.
+//! Each serde error has a span in the text. The value at that span is removed, so that its default applies, and the
+//! rest is deserialised again until no error remains. Each round removes at least one value, so the loop terminates. A
+//! missing top-level field without a default cannot be removed: the search then ends with the errors found so far.
 
 use std::ops::Range;
 
@@ -25,7 +25,8 @@ pub(super) fn load<T: DeserializeOwned + Default>(text: &str) -> Result<(T, Vec<
             Ok(_with_defaults) => return Err(in_order(text, &mistakes)),
             Err(error) => error,
         };
-        // What lacks at the top has the empty place before the first key, and must not take that key with it.
+        // The error for a missing top-level field has an empty span before the first key. Ignore that span, so that the
+        // first key is not removed.
         let place = error.span().filter(|span| !span.is_empty());
         let key = place.and_then(|span| remove(root.get_mut(), &span));
         if !is_our_doing(&error, &removed) {
@@ -38,7 +39,8 @@ pub(super) fn load<T: DeserializeOwned + Default>(text: &str) -> Result<(T, Vec<
     }
 }
 
-/// What has no default is missing once it was taken out, which nobody but us is to blame for.
+/// Returns whether `error` reports a required field as missing only because the error search removed it. The user
+/// should not see that error.
 fn is_our_doing(error: &toml::de::Error, removed: &[String]) -> bool {
     removed.iter().any(|key| error.message() == format!("missing field `{key}`"))
 }
@@ -47,11 +49,11 @@ fn read<T: DeserializeOwned>(root: Root<'_>, unknown: &mut Vec<String>) -> Resul
     serde_ignored::deserialize(Deserializer::from(root), |path| unknown.push(path.to_string()))
 }
 
-/// Takes out the innermost entry that the span lies in, and returns its key. `None` when it lies in none.
+/// Removes the innermost entry that contains `span`, and returns its key. Returns `None` if no entry contains it.
 fn remove(table: &mut DeTable<'_>, span: &Range<usize>) -> Option<String> {
     let holder = table.iter().find(|(key, value)| covers(&key.span(), span) || covers(&value.span(), span));
     let Some(key) = holder.map(|(key, _)| key.clone()) else {
-        // A table that was opened by a header covers only the header.
+        // The span of a table with a `[header]` covers only the header, so search inside each table.
         return table.iter_mut().find_map(|(_, value)| remove_within(value.get_mut(), span));
     };
     let within = table.get_mut(&key).and_then(|value| remove_within(value.get_mut(), span));
@@ -69,7 +71,8 @@ fn remove_within(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String>
     }
 }
 
-/// A table in a list is taken out whole when it lacks a member. A list can only be built anew.
+/// Removes from an array the table that contains `span`, which lacks a required field. `DeArray` cannot remove items,
+/// so the array is rebuilt.
 fn remove_item(items: &mut DeArray<'_>, span: &Range<usize>) -> Option<String> {
     let lacking = |item: &Spanned<DeValue<'_>>| {
         matches!(item.get_ref(), DeValue::Table(_)) && covers(&item.span(), span)
@@ -87,14 +90,14 @@ fn covers(outer: &Range<usize>, inner: &Range<usize>) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
 }
 
-/// From the top of the text to its end.
+/// Formats the errors, sorted by their position in `text`.
 fn in_order(text: &str, mistakes: &[toml::de::Error]) -> Vec<String> {
     let mut sorted: Vec<_> = mistakes.iter().collect();
     sorted.sort_by_key(|mistake| mistake.span().map(|span| span.start));
     sorted.into_iter().map(|mistake| describe(text, mistake)).collect()
 }
 
-/// `line 3, column 12: what is wrong`.
+/// Formats an error as `line 3, column 12: MESSAGE`.
 fn describe(text: &str, error: &toml::de::Error) -> String {
     let message = error.message().trim().replace('\n', ", ");
     let Some(span) = error.span() else {

@@ -1,48 +1,45 @@
-//! Numbers with a unit: `10s`, `1h30m`, `64MiB`.
+//! Parses and formats numbers with a unit: `10s`, `1h30m`, `64MiB`.
 
-/// Why a duration or a size does not parse.
+/// An error in parsing a duration or a size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// It is not numbers with units.
+    /// The text is not a sequence of numbers with units.
     #[error("{text:?} is not a {what}: write it as {example}")]
     Malformed {
-        /// What was written.
         text: String,
-        /// What it should be.
+        /// The kind of quantity: `duration` or `size`.
         what: &'static str,
-        /// What that looks like.
+        /// Examples of valid values.
         example: &'static str,
     },
-    /// It is zero, which would mean never, at once or unlimited, depending on whom you ask.
+    /// The value is zero, which is ambiguous: it could mean never, immediately or unlimited.
     #[error("{text:?} is zero: a {what} must be greater than zero")]
     Zero {
-        /// What was written.
         text: String,
-        /// What it should be.
+        /// The kind of quantity: `duration` or `size`.
         what: &'static str,
     },
-    /// It is larger than can be counted.
+    /// The value overflows a `u64` in the smallest unit.
     #[error("{text:?} is too large for a {what}")]
     TooLarge {
-        /// What was written.
         text: String,
-        /// What it should be.
+        /// The kind of quantity: `duration` or `size`.
         what: &'static str,
     },
 }
 
-/// How one kind of quantity is written.
+/// The syntax of one kind of quantity, such as durations or sizes.
 pub(super) struct Notation {
     pub(super) what: &'static str,
     pub(super) example: &'static str,
-    /// From the largest to the smallest, each a multiple of the last, which counts one.
+    /// The unit names and their factors, from largest to smallest. The last unit must have the factor 1.
     pub(super) units: &'static [(&'static str, u64)],
 }
 
 // === impl Notation ===
 
 impl Notation {
-    /// The sum of all parts, in the smallest unit. Never zero.
+    /// Parses text such as `1h30m`, and returns the sum of its parts in the smallest unit. Zero is an error.
     pub(super) fn parse(&self, text: &str) -> Result<u64, ParseError> {
         let (mut rest, mut total) = (text.trim(), 0_u64);
         if rest.is_empty() {
@@ -65,7 +62,7 @@ impl Notation {
         Ok(total)
     }
 
-    /// In the largest unit that needs no fraction.
+    /// Formats `count` in the largest unit that divides it exactly.
     pub(super) fn render(&self, count: u64) -> String {
         let exact = self.units.iter().find(|(_, factor)| count.is_multiple_of(*factor));
         let (unit, factor) = exact.expect("the last unit counts one");

@@ -1,4 +1,4 @@
-//! Sizes as people write them.
+//! Human-readable byte sizes in configuration, such as `64MiB`.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::quantity::{Notation, ParseError};
 
-/// A number of bytes above zero: `512B`, `64KiB`, `64MiB`, `2GiB`, `1TiB`. The units of 1,000 bytes are not taken:
-/// nobody agrees on what `64MB` is.
+/// A positive number of bytes, written as `512B`, `64KiB`, `64MiB`, `2GiB` or `1TiB`. Decimal units are rejected,
+/// because `64MB` is ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NonZeroBytes(NonZeroU64);
@@ -23,7 +23,7 @@ const NOTATION: Notation = Notation {
 // === impl NonZeroBytes ===
 
 impl NonZeroBytes {
-    /// `None` when it is zero.
+    /// Returns `None` if `bytes` is zero.
     pub const fn new(bytes: u64) -> Option<Self> {
         match NonZeroU64::new(bytes) {
             Some(bytes) => Some(Self(bytes)),
@@ -31,17 +31,17 @@ impl NonZeroBytes {
         }
     }
 
-    /// For defaults: `NonZeroBytes::from_mib(64)`. Zero does not compile in a constant, and panics elsewhere.
+    /// Creates a size in MiB, for default values. Zero is a compile error in a constant, and panics elsewhere.
     pub const fn from_mib(mib: u64) -> Self {
         Self::new(mib << 20).expect("a default is above zero")
     }
 
-    /// The number of bytes.
+    /// Returns the number of bytes.
     pub const fn get(self) -> u64 {
         self.0.get()
     }
 
-    /// The number of bytes, for whoever counts in memory.
+    /// Returns the number of bytes as a `usize`, saturating at `usize::MAX`.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.get()).unwrap_or(usize::MAX)
     }

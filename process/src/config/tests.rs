@@ -1,4 +1,4 @@
-//! Values as people write them, and files with more than one mistake.
+//! Tests of parsing durations and sizes, and of configuration files with several errors.
 
 use std::time::Duration;
 

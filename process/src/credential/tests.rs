@@ -1,4 +1,4 @@
-//! Renewal against a fake controller that loses responses and is restored from backups.
+//! Tests of key renewal against a fake controller that loses responses and is restored from backups.
 
 use std::future::ready;
 

@@ -1,4 +1,4 @@
-//! Secret files: a version around the content, and writes that are whole or did not happen.
+//! Reads and writes files with secrets: versioned JSON, replaced atomically.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -8,58 +8,50 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Raised when a reader of an older version could misunderstand a file.
+/// The file format version. Raised when an older reader could misinterpret a file.
 const VERSION: u32 = 1;
 
 const OWNER_ONLY: u32 = 0o600;
 const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 
-/// Why an identity could not be read or written.
+/// An error in reading or writing an identity file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("cannot {operation} {path}")]
     Io {
-        /// What was being done.
+        /// The operation that failed, as a verb such as `read`.
         operation: &'static str,
-        /// To what.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// The file is not an identity.
     #[error("{path} is not a valid identity of kind {kind:?}")]
     Malformed {
-        /// The file.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected kind of identity, such as `agent`.
         kind: &'static str,
-        /// What is wrong with it.
         #[source]
         source: serde_json::Error,
     },
-    /// The file is another holder's.
+    /// The file holds another kind of identity than expected.
     #[error("{path} holds an identity of kind {found:?}, not {kind:?}")]
     Kind {
-        /// The file.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected kind of identity.
         kind: &'static str,
-        /// What it holds.
+        /// The kind of identity in the file.
         found: String,
     },
-    /// The file was written by a later Berth.
+    /// The file was written by a later release of Berth.
     #[error("{path} has version {found}; this Berth knows up to {VERSION}")]
     Version {
-        /// The file.
         path: PathBuf,
-        /// Its version.
         found: u32,
     },
 }
 
-/// What every identity file says of itself.
+/// The fields that every identity file has: its format version and its kind.
 #[derive(Deserialize)]
 struct Header {
     version: u32,
@@ -94,7 +86,8 @@ pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T)
     replace(path, &text)
 }
 
-/// Written beside, synced, renamed, and the rename synced: after a power cut the file is the old or the new one.
+/// Replaces a file atomically: writes and syncs a temporary file, renames it, and syncs the directory. After a power
+/// failure the file has either the old or the new content.
 pub(super) fn replace(path: &Path, text: &[u8]) -> Result<(), Error> {
     let beside = path.with_added_extension("tmp");
     write_synced(&beside, text).map_err(failed("write", &beside))?;
@@ -103,7 +96,7 @@ pub(super) fn replace(path: &Path, text: &[u8]) -> Result<(), Error> {
     File::open(directory).and_then(|opened| opened.sync_all()).map_err(failed("sync", directory))
 }
 
-/// Makes `directory` when it is missing, and keeps others from writing into it while the lock lives.
+/// Creates `directory` if it is missing, and locks it against other writers until the returned file is dropped.
 pub(super) fn lock(directory: &Path) -> Result<File, Error> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(OWNER_ONLY_DIRECTORY);
@@ -123,7 +116,7 @@ pub(super) fn exists(path: &Path) -> Result<bool, Error> {
 
 fn write_synced(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path)?;
-    // A left-over of a crash may have been made with other permissions.
+    // A temporary file left by a crash may have other permissions, which `mode` does not change.
     file.set_permissions(fs::Permissions::from_mode(OWNER_ONLY))?;
     file.write_all(text)?;
     file.sync_all()

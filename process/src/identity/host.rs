@@ -10,7 +10,7 @@ use crate::token::HostKey;
 
 const SEED_KIND: &str = "host-seed";
 
-/// A process of a host that has a key.
+/// A process on a host that has a separate host key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Component {
     /// `berth-agent`.
@@ -19,20 +19,22 @@ pub enum Component {
     Proxy,
 }
 
-/// What the agent or the proxy of a joined host starts with. Renewed keys are in its data directory.
+/// The initial identity of the agent or proxy of a joined host. Renewed keys are stored in that process's data
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostIdentity {
-    /// The installation.
+    /// The id of the installation.
     pub cluster_id: String,
     /// The CA certificates at the time of the join.
     pub ca_pem: String,
     /// The id that the controllers gave the host.
     pub host_id: String,
-    /// The component's first key.
+    /// The first key of the agent or proxy, generated when the host joined.
     pub private_key: HostKey,
 }
 
-/// It is stored before the join request is sent, so that a repeated join presents the same keys.
+/// The seed from which a host's first keys are derived. It is stored before the join request is sent, so that a retried
+/// join presents the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostSeed {
     seed: HostKey,
@@ -41,7 +43,7 @@ pub struct HostSeed {
 // === impl Component ===
 
 impl Component {
-    /// `agent` or `proxy`.
+    /// Returns `agent` or `proxy`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Agent => "agent",
@@ -60,7 +62,7 @@ impl Component {
 // === impl HostIdentity ===
 
 impl HostIdentity {
-    /// Reads the file. `None` if it holds a shared key instead.
+    /// Reads a host identity file. Returns `None` if the file holds a shared key instead.
     pub fn load(component: Component, path: &Path) -> Result<Option<Self>, Error> {
         match file::read(component.kind(), path) {
             Err(Error::Kind { found, .. }) if !found.starts_with("host-") => Ok(None),
@@ -68,7 +70,7 @@ impl HostIdentity {
         }
     }
 
-    /// Replaces the file atomically.
+    /// Writes the identity to `path`, replacing the file atomically.
     pub fn write(&self, component: Component, path: &Path) -> Result<(), Error> {
         file::write(component.kind(), path, self)
     }
@@ -77,7 +79,7 @@ impl HostIdentity {
 // === impl HostSeed ===
 
 impl HostSeed {
-    /// The seed in `path`, which is created if it is missing.
+    /// Reads the seed at `path`, or creates one if the file is missing.
     pub fn load_or_create(path: &Path, entropy: &Entropy) -> Result<Self, Error> {
         if file::exists(path)? { file::read(SEED_KIND, path) } else { Self::create(path, entropy) }
     }
@@ -89,7 +91,7 @@ impl HostSeed {
         Ok(seed)
     }
 
-    /// The first key of a component.
+    /// Derives the first key of `component` from the seed.
     pub fn key(&self, component: Component) -> HostKey {
         self.seed.derive(component.name())
     }

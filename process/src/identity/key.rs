@@ -1,4 +1,4 @@
-//! Access keys: who somebody is, and the secret that proves it.
+//! Access keys: an id that identifies the caller, and a secret that authenticates it.
 
 use std::fmt;
 
@@ -9,19 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::entropy::Entropy;
 
-/// An access key pair, in the shape of AWS's: 20 characters and 40.
+/// An access key pair in AWS's format: a 20-character id and a 40-character secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
-    /// Public: names the key.
+    /// The public id of the key.
     pub access_key_id: String,
-    /// Secret: signs requests.
+    /// The secret with which requests are signed.
     pub secret_access_key: String,
 }
 
-/// Whose access key it is. The third letter of the id tells, for people; what a key may do is the server's to know.
+/// The kind of holder of an access key. It is encoded in the third letter of the id, only as a hint for people; the
+/// server determines the key's permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A controller among controllers: `BKP…`.
+    /// A controller that calls other controllers: `BKP…`.
     Peer,
     /// An agent: `BKA…`.
     Agent,
@@ -29,28 +30,28 @@ pub enum Role {
     Admin,
     /// A proxy: `BKT…`.
     Proxy,
-    /// A join token, which has the same form: `BKJ…`.
+    /// A join token, which has the same form as an access key: `BKJ…`.
     Join,
 }
 
-/// The letters of RFC 4648 base 32, which AWS uses too: no 0, 1, 8 or 9 to take for a letter.
+/// The RFC 4648 base32 alphabet, which AWS also uses. It omits 0, 1, 8 and 9, which can be mistaken for letters.
 const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// 17 letters of 5 bits: two keys never meet.
+/// The number of random characters in a key id. At 5 bits each, 17 make collisions negligible.
 const ID_LETTERS: usize = 17;
 
-/// 30 bytes are 40 characters of base64, and 240 bits.
+/// The length of a secret: 30 bytes, or 240 bits, which encode as 40 base64 characters.
 const SECRET_BYTES: usize = 30;
 
 // === impl AccessKey ===
 
 impl AccessKey {
-    /// A new key pair.
+    /// Generates a random key pair.
     pub fn generate(role: Role, entropy: &Entropy) -> Self {
         Self::from_bytes(role, |bytes| entropy.fill(bytes))
     }
 
-    /// The key pair that follows from a secret: whoever has that knows it.
+    /// Derives a key pair deterministically from `secret`. Any holder of the secret can compute the same pair.
     pub(super) fn derive(role: Role, secret: &str) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let mut place = 0_u8;

@@ -1,7 +1,8 @@
 //! Key rotation in the controllers' identity file.
 //!
-//! During a rotation the file holds two generations of keys. A controller accepts both, and uses the one that the cluster state
-//! names. Finishing replaces the file's content with the new generation. No key is ever sent through the cluster.
+//! During a rotation the file holds two generations of keys. A controller accepts both, and uses the generation that
+//! the replicated state selects. Finishing a rotation replaces the file's content with the new generation. Keys are
+//! never sent through the Raft cluster.
 
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -11,10 +12,9 @@ use super::{AccessKey, ClusterIdentity, Role, hex, sealing_key};
 use crate::entropy::Entropy;
 use crate::tls;
 
-/// A key in the controllers' identity file.
+/// The kinds of key in the controllers' identity file that can be rotated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyKind {
-    /// The CA.
     Ca,
     /// The key that encrypts secrets and session tokens.
     Sealing,
@@ -28,43 +28,43 @@ pub enum KeyKind {
     Admin,
 }
 
-/// The fields that an identity has after its first rotation.
+/// The fields that an identity gains with its first key rotation.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
-    /// The number of rotations.
+    /// The number of key rotations so far.
     #[serde(skip_serializing_if = "is_zero")]
     pub generation: u32,
-    /// The shared proxy key, which no longer depends on the sealing key.
+    /// The shared proxy key. Stored from the first rotation on; before that it is derived from the sealing key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_key: Option<AccessKey>,
-    /// The key of sticky session cookies. It outlives the sealing key, so that clients keep their targets.
+    /// The key for sticky session cookies. It survives rotations of the sealing key, so that clients stay on their
+    /// targets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cookie_key: Option<Vec<u8>>,
-    /// Earlier sealing keys. They decrypt the values in older backups, and never a session token.
+    /// Earlier sealing keys. They are used to decrypt values in older backups, but never session tokens.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retired_sealing_keys: Vec<String>,
-    /// Replaced access keys. They are rejected even if a restored backup contains them.
+    /// The ids of replaced access keys. These keys are rejected even if a restored backup contains them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retired_key_ids: Vec<String>,
 }
 
-/// The next generation.
+/// The next generation of keys during a rotation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Next {
-    /// Whether `berth rotate start` succeeded. Controllers ignore this and follow the cluster state.
+    /// Whether `berth rotate start` succeeded. Controllers ignore this flag and follow the replicated state.
     pub is_started: bool,
-    /// The file's content after the rotation.
+    /// The identity that replaces the file's content when the rotation finishes.
     pub identity: ClusterIdentity,
 }
 
 // === impl KeyKind ===
 
 impl KeyKind {
-    /// Every kind.
     pub const ALL: [Self; 6] = [Self::Ca, Self::Sealing, Self::Agent, Self::Proxy, Self::Peer, Self::Admin];
 
-    /// Its name on the command line and in the API.
+    /// Returns the key kind's name on the command line and in the API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ca => "ca",
@@ -80,7 +80,8 @@ impl KeyKind {
 // === impl ClusterIdentity ===
 
 impl ClusterIdentity {
-    /// This identity with a next generation, in which the keys of `kinds` are new.
+    /// Returns a copy of this identity with a prepared next generation, in which the keys of `kinds` are newly
+    /// generated.
     pub fn prepare(&self, kinds: &[KeyKind], entropy: &Entropy) -> Result<Self, tls::Error> {
         let mut next = Self { next: None, ..self.clone() };
         next.history.generation += 1;
@@ -110,29 +111,30 @@ impl ClusterIdentity {
         Ok(Self { next: Some(Box::new(Next { is_started: false, identity: next })), ..self.clone() })
     }
 
-    /// The next generation, if one is prepared.
+    /// Returns the next generation of keys, if one is prepared.
     pub fn prepared(&self) -> Option<&Self> {
         self.next.as_ref().map(|next| &next.identity)
     }
 
-    /// The keys to sign and encrypt with while the cluster is at `generation`.
+    /// Returns the identity whose keys are used for signing and encryption while the replicated state is at
+    /// `generation`.
     pub fn active(&self, generation: u32) -> &Self {
         self.prepared().filter(|next| next.history.generation <= generation).unwrap_or(self)
     }
 
-    /// The generations whose keys are accepted.
+    /// Returns the identities whose keys are accepted: the current generation, and the prepared one if it exists.
     pub fn accepted(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.prepared())
     }
 
-    /// The keys that the prepared generation replaces.
+    /// Returns the kinds of key that the prepared generation replaces.
     pub fn rotating(&self) -> Vec<KeyKind> {
         let differs =
             |kind: &KeyKind| self.prepared().is_some_and(|next| next.secret(*kind) != self.secret(*kind));
         KeyKind::ALL.into_iter().filter(differs).collect()
     }
 
-    /// The CA certificates of the accepted generations.
+    /// Returns the CA certificates of the current and the prepared generation, as PEM.
     pub fn trusted_ca_pem(&self) -> String {
         let mut certificates: Vec<&str> =
             self.accepted().map(|keys| &*keys.authority.certificate_pem).collect();
@@ -140,7 +142,8 @@ impl ClusterIdentity {
         certificates.concat()
     }
 
-    /// The CA certificates that hosts should trust at `generation`, and a version that increases with each step of a rotation.
+    /// Returns the CA certificates that hosts should trust at `generation`, and a version that increases with each step
+    /// of a rotation.
     pub fn published_ca(&self, generation: u32) -> (String, u64) {
         let version = u64::from(self.history.generation) * 2;
         match self.prepared().is_some_and(|next| next.history.generation <= generation) {
@@ -149,13 +152,13 @@ impl ClusterIdentity {
         }
     }
 
-    /// Identifies the keys of this generation without revealing them.
+    /// Returns a hash that identifies the keys of this generation without revealing them.
     pub fn fingerprint(&self) -> String {
         let secrets = KeyKind::ALL.map(|kind| self.secret(kind)).join("\n");
         hex(&digest(&SHA256, secrets.as_bytes()).as_ref()[..8])
     }
 
-    /// The key with which proxies make sticky session cookies.
+    /// Returns the key that proxies use for sticky session cookies.
     pub fn cookie_key(&self) -> Vec<u8> {
         self.history.cookie_key.clone().unwrap_or_else(|| {
             let key = hmac::Key::new(hmac::HMAC_SHA256, self.sealing_key_hex.as_bytes());

@@ -1,4 +1,4 @@
-//! The files of an identity: what they hold, who may read them, and what survives a crash.
+//! Tests of the identity files: their contents, their permissions, and recovery after a crash.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -59,12 +59,12 @@ fn an_identity_that_is_there_is_kept() {
 fn a_run_that_crashed_is_completed_by_the_next() {
     let directory = tempfile::tempdir().unwrap();
     let path = |file: &str| directory.path().join(file);
-    // It died while writing the first file ...
+    // Simulate a crash while the controllers' file was being written.
     fs::write(path("controller.json.tmp"), "{\"version\":").unwrap();
     fs::set_permissions(path("controller.json.tmp"), fs::Permissions::from_mode(0o644)).unwrap();
     let identity = generate(1).write_all(directory.path()).unwrap();
     assert_eq!(mode(&path(CONTROLLER_FILE)), 0o600);
-    // ... and between the first and the others.
+    // Simulate a crash after the controllers' file was written, but before the derived files.
     fs::remove_file(path(AGENT_FILE)).unwrap();
     fs::remove_file(path(ADMIN_FILE)).unwrap();
     assert_eq!(generate(2).write_all(directory.path()).unwrap(), identity);

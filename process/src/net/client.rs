@@ -1,4 +1,4 @@
-//! Client channels: lazy, reconnecting, and over TLS when the cluster's authority is known.
+//! gRPC client channels. They connect lazily, reconnect, and use TLS if the installation's CA is configured.
 
 use std::fmt;
 use std::io;
@@ -18,22 +18,23 @@ use tower::service_fn;
 use super::{BoxedIo, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use crate::tls;
 
-/// Makes a connection to `host:port`.
+/// A function that opens a connection to `host:port`.
 pub type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<BoxedIo>> + Send + Sync>;
 
-/// Makes channels. Cheap to clone.
+/// A factory of gRPC channels. Cheap to clone.
 #[derive(Clone)]
 pub struct Connector(Dial);
 
-/// A peer that vanished is noticed after the interval and the timeout, whether or not anything is being called.
+/// The interval of HTTP/2 pings. A dead peer is detected after this interval plus `KEEPALIVE_TIMEOUT`, even on an idle
+/// connection.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 // === impl Connector ===
 
 impl Connector {
-    /// Connects over TCP; over TLS when the cluster's authority is given, and then only to who has its certificate.
-    /// A `ca_pem` that is not a certificate shows as the failure to connect.
+    /// Creates a TCP connector. If `ca_pem` is given, it uses TLS and accepts only servers with a certificate from that
+    /// CA. An invalid `ca_pem` is reported later, as a connection error.
     pub fn tcp(ca_pem: Option<String>) -> Self {
         let tls =
             ca_pem.map(|pem| tls::client_config(&pem).map(|config| TlsConnector::from(Arc::new(config))));
@@ -53,7 +54,7 @@ impl Connector {
         }))
     }
 
-    /// Connects over TCP and TLS to the servers that `trust` accepts at that moment.
+    /// Creates a TLS connector that verifies each server against the CAs that `trust` holds at the time of connecting.
     pub fn trusting(trust: tls::Trust) -> Self {
         Self::custom(Arc::new(move |address| {
             let tls = TlsConnector::from(trust.config());
@@ -61,16 +62,16 @@ impl Connector {
         }))
     }
 
-    /// Connects by `dial`, without TLS: for simulated networks.
+    /// Creates a connector that opens connections with `dial`, without TLS. Used for simulated networks.
     pub fn custom(dial: Dial) -> Self {
         Self(dial)
     }
 
-    /// A channel to `address`, a `host:port`. It connects when it is first used and again whenever the connection
-    /// broke; while it cannot, every call fails at once with `Unavailable`.
+    /// Returns a channel to `address` (`host:port`). The channel connects on first use and reconnects after a failure.
+    /// While it cannot connect, every call fails immediately with `Unavailable`.
     pub fn channel(&self, address: &str) -> Channel {
         let (dial, address) = (Arc::clone(&self.0), address.to_owned());
-        // The address goes to `dial` as it is, so it needs no parsing; the URI only names the authority of requests.
+        // `dial` receives the address unparsed. This URI only sets the `:authority` header of requests.
         Endpoint::from_static("http://berth")
             .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -102,7 +103,7 @@ async fn open(address: &str, tls: Option<&TlsConnector>) -> io::Result<BoxedIo> 
     Ok(Box::new(tls.connect(name, stream).await?))
 }
 
-/// Which address failed: a caller that tries several only sees the channel's error.
+/// Adds the address to a connection error, because a caller that tries several addresses sees only the channel's error.
 pub(super) fn describe(address: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot connect to {address}: {error}"))
 }

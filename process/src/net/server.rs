@@ -1,8 +1,8 @@
-//! The servers: gRPC over HTTP/2, and HTTP/1.1 for clients that speak it. One accept loop, one task per connection.
+//! Servers for gRPC over HTTP/2 and for HTTP/1.1, with one accept loop and one task per connection.
 //!
-//! It is not tonic's own, for three reasons: a slow TLS handshake must not hold up the others, every connection is
-//! a task that the drain knows, and a shutdown must end streams that would never end by themselves, as the
-//! agents' sessions and watches.
+//! tonic's server is not used, for three reasons: a slow TLS handshake must not delay other connections, the shutdown
+//! drain must track every connection's task, and a shutdown must end long-lived streams such as agent sessions and
+//! watches.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,60 +26,59 @@ use super::{BoxedIo, CONNECTION_WINDOW_BYTES, Listen, STREAM_WINDOW_BYTES};
 use crate::shutdown::{OnError, Shutdown};
 use crate::tls;
 
-/// In the extensions of every request that arrived over TLS.
+/// A marker in the extensions of every request that arrived over TLS.
 #[derive(Clone, Copy, Debug)]
 pub struct Encrypted;
 
-/// Why a server could not serve.
+/// An error that prevents a server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The certificate cannot be used.
     #[error("cannot serve TLS")]
     Tls(#[source] tls::Error),
-    /// The listener does not know its address.
     #[error("cannot read the listening address")]
     LocalAddress(#[source] io::Error),
 }
 
-/// Connections at a time. At the limit no more are accepted, and clients wait in the backlog.
+/// The maximum number of open connections. At the limit the server stops accepting, and clients wait in the listen
+/// backlog.
 const CONNECTIONS_MAX: usize = 20_000;
 
-/// Streams of one connection at a time; more calls wait at the client.
+/// The maximum number of concurrent streams per connection. Further calls wait at the client.
 const STREAMS_MAX: u32 = 1_000;
 
-/// Headers of one request: a signed token and a trace, with plenty to spare.
+/// The maximum size of a request's headers: ample room for a signed token and a trace context.
 const HEADER_LIST_BYTES: u32 = 16 << 10;
 
-/// What a connection over HTTP/1.1 may have unread, its headers among it.
+/// The maximum size of an HTTP/1.1 connection's read buffer, which must hold the request headers.
 const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 
-/// A peer that vanished is noticed after the interval and the timeout.
+/// The interval of HTTP/2 pings. A dead peer is detected after this interval plus `KEEPALIVE_TIMEOUT`.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handshake that takes longer is somebody who does not mean to finish it.
+/// The time limit of a TLS handshake. A slower client is assumed to be stalling, and is disconnected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long calls may run on after a shutdown began. Unary calls take milliseconds; what is left then are
-/// streams, whose clients reconnect elsewhere.
+/// How long calls may continue after shutdown begins. Unary calls take milliseconds, so only streams are cut off, and
+/// their clients reconnect to another server.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// When accepting fails (out of file descriptors), trying again at once would only spin.
+/// The delay after a failed accept (for example, out of file descriptors). Retrying immediately would busy-loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A client that has not sent the headers of its next request after this is somebody who does not mean to.
+/// The time limit for a client to send the headers of its next request. A slower client is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What is spoken on a port.
+/// The HTTP version served on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/2 from the first byte, as gRPC wants it.
+    /// HTTP/2 with prior knowledge, as gRPC requires.
     Http2,
-    /// HTTP/1.1, as the AWS clients speak it.
+    /// HTTP/1.1, which AWS clients use.
     Http1,
 }
 
-/// What all connections share.
+/// The state shared by all connections of a server.
 struct Server {
     routes: Routes,
     protocol: Protocol,
@@ -98,9 +97,9 @@ pub async fn serve(
     serve_as(Protocol::Http2, routes, listen, tls, shutdown).await
 }
 
-/// Serves `routes` on `listen` until `shutdown`: then no more connections are accepted, running calls get a
-/// moment to finish, and the streams that are left are ended. Returns when accepting ended; the connections are
-/// tasks of `shutdown`, and its drain waits for them.
+/// Serves `routes` on `listen` until `shutdown`. On shutdown the server stops accepting, gives running calls a grace
+/// period, and then ends the remaining streams. Returns once accepting has stopped. Connections run as tasks of
+/// `shutdown`, whose drain waits for them.
 pub async fn serve_as(
     protocol: Protocol,
     routes: Routes,
@@ -112,7 +111,7 @@ pub async fn serve_as(
     serve_with(protocol, routes, listen, tls, shutdown).await
 }
 
-/// As [`serve_as`], with a certificate that can be replaced meanwhile.
+/// Like [`serve_as`], but with a certificate that can be replaced while the server runs.
 pub async fn serve_with(
     protocol: Protocol,
     routes: Routes,
@@ -134,7 +133,7 @@ pub async fn serve_with(
             biased;
             // Cancel-safe: the token stays cancelled.
             () = shutdown.token().cancelled() => return Ok(()),
-            // Cancel-safe: a slot that was taken is given back, and the trait asks it of `accept`.
+            // Cancel-safe: an acquired permit is released, and `Listen::accept` is required to be cancel-safe.
             accepted = accept(&mut listen, &slots) => accepted,
         };
         match accepted {
@@ -159,7 +158,8 @@ async fn accept(
 // === impl Server ===
 
 impl Server {
-    /// Neither generic nor async, so that HTTP is compiled here, and not in every crate that serves.
+    /// Spawns the task that serves a connection. Neither generic nor async, so that the HTTP server code is compiled
+    /// once in this crate, not in every calling crate.
     fn take(self: Arc<Self>, io: BoxedIo, peer: SocketAddr, slot: OwnedSemaphorePermit) {
         self.shutdown.clone().spawn("connection", OnError::Log, async move {
             self.connection(io, peer).await;
@@ -168,7 +168,7 @@ impl Server {
         });
     }
 
-    /// What goes wrong on a connection is the peer's affair, and is told at debug.
+    /// Serves one connection. Errors are the peer's concern, so they are logged only at debug level.
     async fn connection(&self, io: BoxedIo, peer: SocketAddr) {
         match self.handshake(io).await {
             Ok(io) => {
@@ -188,7 +188,7 @@ impl Server {
             biased;
             // Cancel-safe: the token stays cancelled.
             () = self.shutdown.token().cancelled() => return Err(io::ErrorKind::ConnectionAborted.into()),
-            // Not cancel-safe, and need not be: the connection is dropped with it.
+            // Not cancel-safe, which is fine: cancelling the handshake also drops the connection.
             stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(io)) => stream??,
         };
         Ok(Box::new(stream))
@@ -225,13 +225,13 @@ impl Server {
         let mut connection = pin!(connection);
         tokio::select! {
             biased;
-            // Cancel-safe: it is polled in place, and goes on below.
+            // Cancel-safe: the connection is polled by reference, and is polled again below.
             ended = &mut connection => return ended,
             // Cancel-safe: the token stays cancelled.
             () = self.shutdown.token().cancelled() => {}
         }
         wind_down(connection.as_mut());
-        // Past the grace the connection is dropped, which ends its streams.
+        // After the grace period the connection is dropped, which ends its streams.
         tokio::time::timeout(GRACE, connection).await.unwrap_or(Ok(()))
     }
 }

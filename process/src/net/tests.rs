@@ -1,4 +1,4 @@
-//! The server and the channels against each other.
+//! Tests of the server and the client channels together.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -139,7 +139,7 @@ async fn a_shutdown_ends_streams_that_would_not_end() {
     assert!(!matches!(ended, Ok(Some(_))), "{ended:?}");
 }
 
-/// A network of in-memory pipes: what is dialled is accepted.
+/// A listener that accepts the in-memory pipes sent to its channel.
 struct Pipes(mpsc::UnboundedReceiver<BoxedIo>);
 
 impl Listen for Pipes {
@@ -172,7 +172,7 @@ async fn a_simulated_network_takes_the_place_of_tcp() {
     shutdown.drain(PATIENCE).await.unwrap();
 }
 
-/// A peer that takes bytes and never answers once `cut`: a cable that was pulled.
+/// The peer's end of a pipe, which accepts bytes but never responds once `cut` is cancelled. Simulates a pulled cable.
 struct Mute(Pin<Box<tokio::io::DuplexStream>>);
 
 #[tokio::test(start_paused = true)]
@@ -180,7 +180,7 @@ async fn a_peer_that_vanished_is_noticed_by_pings() {
     let shutdown = Shutdown::new();
     let (dialled, accepted) = mpsc::unbounded_channel::<BoxedIo>();
     start(Pipes(accepted), None, &shutdown);
-    // The pipe of the client ends in `mute`, which is read by nobody after the stream is open.
+    // The client's pipe ends in `mute`, which stops being read once the stream is open and the cable is cut.
     let (near, mute) = tokio::io::duplex(64 << 10);
     let (inner, far) = tokio::io::duplex(64 << 10);
     dialled.send(Box::new(far)).unwrap();
@@ -191,7 +191,7 @@ async fn a_peer_that_vanished_is_noticed_by_pings() {
             biased;
             // Cancel-safe: the token stays cancelled.
             () = cut.cancelled() => {}
-            // Not cancel-safe, which is the point.
+            // Deliberately not cancel-safe: cutting the cable loses the bytes in transit.
             copied = tokio::io::copy_bidirectional(&mut mute.0, &mut inner) => return copied.map(|_| ()),
         }
         tokio::time::sleep(Duration::from_secs(60)).await;

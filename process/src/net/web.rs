@@ -1,4 +1,4 @@
-//! Connections to servers that are not the cluster's: those of whoever a URL names.
+//! Connections to external servers, which are not part of the installation and are identified by a URL.
 
 use std::fmt;
 use std::io;
@@ -16,14 +16,14 @@ use super::client::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, describe};
 use super::{BoxedIo, CONNECT_TIMEOUT};
 use crate::tls;
 
-/// Connects to servers of others. Cheap to clone.
+/// A connector for external servers. Cheap to clone.
 #[derive(Clone)]
 pub struct Web(TlsConnector);
 
 // === impl Web ===
 
 impl Web {
-    /// Trusts the authorities that this system trusts, and those in `extra_pem`.
+    /// Creates a connector that trusts the system's CAs and the CAs in `extra_pem`.
     pub fn new(extra_pem: Option<&str>) -> Result<Self, tls::Error> {
         Ok(Self(TlsConnector::from(Arc::new(tls::web_config(extra_pem)?))))
     }
@@ -40,20 +40,22 @@ impl Web {
         Ok(Box::new(stream))
     }
 
-    /// Connects over TLS, to who can prove to be `host`.
+    /// Connects over TLS, and verifies that the server's certificate is valid for `host`.
     pub async fn open_tls(&self, host: &str, port: u16) -> io::Result<BoxedIo> {
         self.open_tls_for(tls::ALPN_HTTP1, host, port).await
     }
 
-    /// A channel for gRPC to the server of a URL, over TLS when that begins with `https`. It connects when it is first used
-    /// and again whenever the connection broke.
+    /// Returns a gRPC channel to `url`, over TLS if the scheme is `https`. The channel connects on first use and
+    /// reconnects after a failure.
     pub fn channel(&self, url: &Uri) -> Channel {
         let (web, target) = (self.clone(), url.clone());
-        // tonic would add TLS of its own to `https`; what is said to the server is `origin`.
+        // With an `https` URI tonic would add a second TLS layer, so this URI is a placeholder. Requests carry the URL
+        // set by `origin`.
         Endpoint::from_static("http://web")
             .origin(url.clone())
             .connect_timeout(CONNECT_TIMEOUT)
-            // gRPC servers part with clients that send pings for nothing: only while an answer is awaited.
+            // Ping only while a response is pending, because gRPC servers disconnect clients that ping idle
+            // connections.
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(false)
@@ -82,7 +84,7 @@ impl Web {
     }
 }
 
-/// An IPv6 address stands in brackets in a URL.
+/// Strips the brackets that enclose an IPv6 address in a URL.
 fn bare(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }

@@ -1,4 +1,4 @@
-//! The loop: starts what is due, and waits for what comes next.
+//! The reconcile loop: starts the rounds that are due, and waits for the next event.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +21,8 @@ use super::status::{RESTLESS_LISTED, Rest, Restless};
 use super::{BACKOFF, Failure, Key, LONGEST_DELAY, Outcome, RESTLESS_PAUSE, Round, Row, Status, round};
 use crate::shutdown::panic_text;
 
-/// What the handles and the driver share. The queue is a set of keys, so waking needs no channel that could fill.
+/// The state shared by the driver and its handles. The queue is a set of keys, so wake-ups need no channel that could
+/// fill up.
 #[derive(Debug)]
 pub(super) struct Shared<K> {
     queue: Mutex<Queue<K>>,
@@ -29,7 +30,7 @@ pub(super) struct Shared<K> {
     woken: Notify,
 }
 
-/// Sole owner of a reconciler's rounds.
+/// The event loop that owns and runs all rounds of one reconciler.
 pub(super) struct Driver<K: Key> {
     row: Row<K>,
     shared: Arc<Shared<K>>,
@@ -37,18 +38,18 @@ pub(super) struct Driver<K: Key> {
     restless: Restless<K>,
     quarantined: Failures<K>,
     failing: Failures<K>,
-    /// Keys that ignore wake-ups, with the end of that time. Each is in the queue.
+    /// The keys that ignore wake-ups, and until when. Each of them is also in the queue.
     held: BTreeMap<K, Instant>,
-    /// When the keys may next be listed for a `wake_all`.
+    /// The earliest time at which a `wake_all` may list the keys again.
     next_listing: Instant,
-    /// Whether the last listing panicked.
+    /// Whether the last attempt to list the keys panicked.
     cannot_list: bool,
     status: watch::Sender<Status>,
 }
 
 struct Ended<K> {
     key: K,
-    /// The error describes a panic or a hang.
+    /// The round's outcome, or a description of its panic or hang.
     outcome: Result<Outcome, String>,
     duration: Duration,
 }
@@ -67,7 +68,7 @@ impl<K: Key> Shared<K> {
         }
     }
 
-    /// How many keys wait, and how many are in flight.
+    /// Returns the numbers of queued keys and of keys with a running round.
     pub(super) fn lengths(&self) -> (usize, usize) {
         let queue = self.queue.lock();
         (queue.waiting(), queue.in_flight())
@@ -110,20 +111,21 @@ impl<K: Key> Driver<K> {
                 biased;
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => return,
-                // Cancel-safe: a tick that was not taken is there the next time. Ahead of the rounds, because it is
-                // rare and rounds may be always ready.
+                // Cancel-safe: a due tick stays pending. This branch precedes the rounds, because ticks are rare and
+                // finished rounds could starve them.
                 _ = resync.tick() => self.wake_keys(),
-                // Cancel-safe: the stream keeps a round until it is taken.
+                // Cancel-safe: a round stays in `in_flight` until `next` returns it.
                 Some(ended) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(ended),
-                // Cancel-safe: a permit that was not taken is kept, and every turn of the loop reads the queue.
+                // Cancel-safe: `Notify` retains an unused permit, and every iteration of the loop reads the queue.
                 () = self.shared.woken.notified() => {}
-                // Cancel-safe: the time is computed anew in every turn.
+                // Cancel-safe: the deadline is recomputed in every iteration.
                 () = sleep_until(next_due.unwrap_or_else(Instant::now)), if next_due.is_some() => {}
             }
         }
     }
 
-    /// Serves a `wake_all`. Returns when it can be served, if that is not now.
+    /// Lists and wakes all keys if a `wake_all` is pending. If the listing is rate-limited, returns the time at which
+    /// it can run.
     fn list_if_due(&mut self) -> Option<Instant> {
         if !self.shared.all.load(Ordering::SeqCst) {
             return None;
@@ -137,7 +139,7 @@ impl<K: Key> Driver<K> {
         None
     }
 
-    /// The first tick is at once: after a start everything is looked at.
+    /// Creates the resync timer. Its first tick is immediate, so every key is reconciled at startup.
     fn resync(&self) -> Interval {
         let mut resync = interval(self.row.resync.max(Duration::from_millis(1)));
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -162,7 +164,8 @@ impl<K: Key> Driver<K> {
         }
     }
 
-    /// `None` while every slot is taken: then only the end of a round makes room.
+    /// Returns when the next key is due. Returns `None` at the concurrency limit, because no round can start until one
+    /// ends.
     fn next_due(&self) -> Option<Instant> {
         (self.in_flight.len() < self.row.concurrency).then(|| self.shared.queue.lock().next_due()).flatten()
     }
@@ -178,7 +181,7 @@ impl<K: Key> Driver<K> {
                 continue;
             }
             self.held.remove(&key);
-            // A trace of its own, because no request caused the round.
+            // Start a new trace, because no request caused this round.
             let span = info_span!(parent: None, "reconcile", reconciler = self.row.name, %key);
             let acting = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.row.act)(key.clone()))));
             let timeout = self.row.timeout;
@@ -222,7 +225,8 @@ impl<K: Key> Driver<K> {
         });
     }
 
-    /// Records whether a key fails. The outcome of a failed round comes back with the time of its retry.
+    /// Updates the key's failure and quarantine state. For a failed round, sets the retry delay in the returned
+    /// outcome.
     fn contain(&mut self, key: &K, result: Result<Outcome, String>) -> Outcome {
         let reconciler = self.row.name;
         let outcome = match result {
@@ -260,7 +264,7 @@ impl<K: Key> Driver<K> {
         outcome
     }
 
-    /// Ends the quarantine of a key. Returns whether there was one.
+    /// Ends the quarantine of a key. Returns whether the key was quarantined.
     fn release(&mut self, key: &K) -> bool {
         let was_quarantined = self.quarantined.remove(key);
         if was_quarantined {
@@ -292,7 +296,7 @@ impl<K: Key> Driver<K> {
     }
 }
 
-/// When the key itself wants to be looked at again.
+/// Returns the delay until the key's next round, or `None` if the outcome requires no further round.
 fn next_wake(outcome: &Outcome, rest: Rest) -> Option<Duration> {
     if outcome.quiescent || outcome.next_wake.is_some() {
         return outcome.next_wake;

@@ -1,13 +1,14 @@
-//! Keys whose last round failed, with the error and the backoff of each.
+//! Tracks the keys whose last round failed, with the error and the backoff of each.
 //!
-//! Ending the process would not help: the next leader would act on the same state and fail too.
+//! A failure does not end the process, because the next leader would act on the same state and fail too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Key;
 
-/// Keys in a status, and characters of each message: an error can quote its input.
+/// Limits on the failing keys that a status lists, and on the length of each message, because an error can quote its
+/// input.
 const LISTED: usize = 20;
 const MESSAGE_LENGTH: usize = 500;
 
@@ -15,7 +16,7 @@ const MESSAGE_LENGTH: usize = 500;
 #[derive(Debug)]
 pub(super) struct Failures<K> {
     keys: BTreeMap<K, Entry>,
-    /// The first and the longest delay.
+    /// The initial and maximum retry delays.
     backoff: (Duration, Duration),
 }
 
@@ -25,7 +26,7 @@ struct Entry {
     delay: Duration,
 }
 
-/// Cuts a message to the length that a status holds.
+/// Truncates a message to `MESSAGE_LENGTH` characters.
 pub(super) fn shorten(message: &str) -> String {
     message.chars().take(MESSAGE_LENGTH).collect()
 }
@@ -54,7 +55,7 @@ impl<K: Key> Failures<K> {
         self.keys.contains_key(key)
     }
 
-    /// The first keys with their messages, and the number of all.
+    /// Returns the first `LISTED` failing keys with their error messages, and the total number of failing keys.
     pub(super) fn report(&self) -> (BTreeMap<String, String>, usize) {
         let listed = self.keys.iter().take(LISTED);
         (listed.map(|(key, entry)| (key.to_string(), entry.message.clone())).collect(), self.keys.len())

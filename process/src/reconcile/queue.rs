@@ -1,23 +1,23 @@
-//! Which key is due when. Pure: it is told the time.
+//! The queue that tracks when each key is due. It reads no clock: callers pass in the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-/// Keys by the time they are due, each at most once, and the keys whose round is in flight.
+/// The waiting keys ordered by due time, each at most once, and the keys whose round is running.
 #[derive(Debug)]
 pub(super) struct Queue<K> {
     /// When each waiting key is due; `order` holds the same pairs, sorted by time.
     due: BTreeMap<K, Instant>,
     order: BTreeSet<(Instant, K)>,
-    /// Keys in flight, with the time they were woken for meanwhile.
+    /// The keys whose round is running, each with the earliest wake-up time requested during that round.
     in_flight: BTreeMap<K, Option<Instant>>,
 }
 
 // === impl Queue ===
 
 impl<K: Ord + Clone> Queue<K> {
-    /// `key` is due at `at`, or earlier if it was already.
+    /// Schedules `key` for `at`, unless it is already due earlier.
     pub(super) fn wake(&mut self, key: K, at: Instant) {
         if let Some(again) = self.in_flight.get_mut(&key) {
             *again = Some(again.map_or(at, |earlier| earlier.min(at)));
@@ -33,7 +33,7 @@ impl<K: Ord + Clone> Queue<K> {
         self.order.insert((at, key));
     }
 
-    /// The key that has been due for longest, now in flight.
+    /// Takes the most overdue key and marks it as in flight. Returns `None` if no key is due.
     pub(super) fn start(&mut self, now: Instant) -> Option<K> {
         if self.next_due()? > now {
             return None;
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Queue<K> {
         Some(key)
     }
 
-    /// The round of `key` is over. It is due again at `next`, or earlier if it was woken meanwhile.
+    /// Ends the round of `key` and schedules the key for `next`, or earlier if it was woken during the round.
     pub(super) fn finish(&mut self, key: K, next: Option<Instant>) {
         let again = self.in_flight.remove(&key).flatten();
         for at in [next, again].into_iter().flatten() {
@@ -57,12 +57,12 @@ impl<K: Ord + Clone> Queue<K> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// How many keys wait for their time or their turn.
+    /// Returns the number of keys that are waiting for their due time or for a free slot.
     pub(super) fn waiting(&self) -> usize {
         self.due.len()
     }
 
-    /// How many keys have a round in flight.
+    /// Returns the number of keys whose round is running.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }

@@ -1,4 +1,4 @@
-//! Runs one round in a task of its own, and turns a panic or a hang into an error.
+//! Runs one reconciliation round in a separate task, and turns a panic or a hang into an error.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ tokio::task_local! {
     static ACTIVITY: Arc<Mutex<Activity>>;
 }
 
-/// What the timeout of a round is measured from.
+/// The record of a round's progress, from which its timeout is measured.
 #[derive(Clone, Copy)]
 struct Activity {
     progress_at: Instant,
-    /// Calls of [`without_timeout`] that have not returned.
+    /// The number of [`without_timeout`] calls that have not returned yet.
     waits: usize,
 }
 
-/// Ends one wait when it is dropped.
+/// A guard that decrements `Activity::waits` when it is dropped.
 struct Wait;
 
 /// Restarts the timeout of the calling round. Outside a round it does nothing.
@@ -33,7 +33,8 @@ pub fn progress() {
     note(|_| {});
 }
 
-/// Awaits something that is bounded by other means, such as a turn at a semaphore. The round cannot time out meanwhile.
+/// Awaits `future` with the round's timeout suspended. Use it for waits that are bounded by other means, such as
+/// acquiring a semaphore.
 pub async fn without_timeout<T>(future: impl Future<Output = T>) -> T {
     note(|activity| activity.waits += 1);
     let _wait = Wait;
@@ -43,7 +44,7 @@ pub async fn without_timeout<T>(future: impl Future<Output = T>) -> T {
 /// Runs a round to its end. The error describes a panic or a hang. Dropping the future cancels the round.
 pub(super) async fn run(round: BoxFuture<'static, Outcome>, timeout: Duration) -> Result<Outcome, String> {
     let activity = Arc::new(Mutex::new(Activity { progress_at: Instant::now(), waits: 0 }));
-    // In a task of its own, a round that blocks its thread does not block the other keys.
+    // Use a separate task, so that a round that blocks its thread does not block other keys.
     let mut task = JoinSet::new();
     task.spawn(ACTIVITY.scope(Arc::clone(&activity), AssertUnwindSafe(round).catch_unwind()));
     loop {
@@ -55,10 +56,10 @@ pub(super) async fn run(round: BoxFuture<'static, Outcome>, timeout: Duration) -
         }
         tokio::select! {
             biased;
-            // Cancel-safe: the task stays in its set.
+            // Cancel-safe: the task stays in the `JoinSet`.
             ended = task.join_next() => return match ended {
                 Some(Ok(result)) => result.map_err(|panic| panic_text(&*panic)),
-                // Only a runtime that shuts down cancels the task.
+                // The task is cancelled only when the runtime shuts down.
                 Some(Err(_)) | None => Ok(Outcome::quiescent("cancelled")),
             },
             // Cancel-safe: the deadline is computed again.

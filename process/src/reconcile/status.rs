@@ -1,4 +1,4 @@
-//! What a reconciler tells of itself, and which of its keys do not come to rest.
+//! The status that a reconciler reports, and the tracking of keys that do not converge.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,34 +7,34 @@ use tokio::time::Instant;
 
 use super::{Key, Outcome};
 
-/// What a reconciler did and has before it.
+/// A reconciler's recent activity and pending work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The row's name.
+    /// The reconciler's name.
     pub name: &'static str,
-    /// Rounds that ended.
+    /// The number of completed rounds.
     pub rounds: u64,
-    /// Commands that rounds gave.
+    /// The total number of commands that rounds have issued.
     pub commands: u64,
-    /// Keys that wait for their time or their turn.
+    /// The number of keys that are waiting for their due time or for a free slot.
     pub queue_length: usize,
-    /// Keys that have a round in flight.
+    /// The number of keys whose round is running.
     pub in_flight: usize,
-    /// How long after the last round the next key is due.
+    /// The time from the end of the last round until the next key is due.
     pub next_wake: Option<Duration>,
-    /// The round that ended last.
+    /// The most recently completed round.
     pub last: Option<Round>,
-    /// The keys that have not been quiescent for too many rounds; the first 20 of them.
+    /// The first 20 keys that are not converging, that is, that had too many consecutive non-quiescent rounds.
     pub restless: Vec<String>,
-    /// How many keys are restless.
+    /// The total number of keys that are not converging.
     pub restless_count: usize,
     /// The keys whose last round panicked or hung, with a description; the first 20 of them.
     pub quarantined: BTreeMap<String, String>,
-    /// How many keys are quarantined.
+    /// The total number of quarantined keys.
     pub quarantined_count: usize,
     /// The keys whose last round returned an error, with the error; the first 20 of them.
     pub failing: BTreeMap<String, String>,
-    /// How many keys are failing.
+    /// The total number of failing keys.
     pub failing_count: usize,
     /// The most recent error, panic or hang, even if its key has recovered.
     pub last_failure: Option<Failure>,
@@ -43,49 +43,47 @@ pub struct Status {
 /// A round that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Its key. Empty if listing the keys failed.
+    /// The key of the failed round. Empty if listing the keys failed.
     pub key: String,
-    /// What went wrong.
     pub message: String,
-    /// When it ended.
+    /// When the failed round ended.
     pub at: Instant,
 }
 
-/// One round.
+/// A summary of one completed reconciliation round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    /// Of which key.
     pub key: String,
-    /// What was done and why.
+    /// A human-readable explanation of what the round did.
     pub reason: String,
-    /// Whether everything was as it should be.
+    /// Whether the key needed no further work.
     pub quiescent: bool,
-    /// How long it took.
     pub duration: Duration,
-    /// When it ended.
+    /// When the round ended.
     pub ended: Instant,
 }
 
-/// Enough to see a pattern; the status is copied for every reader.
+/// The maximum number of non-converging keys in a status. It is enough to show a pattern, and small because every
+/// reader copies the status.
 pub(super) const RESTLESS_LISTED: usize = 20;
 
-/// Counts each key's rounds in a row that were not quiescent. Holds only keys that have such rounds.
+/// Counts the consecutive non-quiescent rounds of each key. Keys with a count of zero are not stored.
 #[derive(Debug)]
 pub(super) struct Restless<K> {
     after: u32,
     rounds: BTreeMap<K, u32>,
 }
 
-/// What a round changed in the rest of its key.
+/// How a round changed the convergence state of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rest {
-    /// Nothing to tell: at rest, or not for long.
+    /// Nothing to report: the key is quiescent, or has had too few non-quiescent rounds to be rate-limited.
     Ordinary,
-    /// This round made the key restless.
+    /// With this round, the key reached the limit of consecutive non-quiescent rounds.
     Lost,
-    /// It is restless, as before.
+    /// The key was already over the limit, and has still not converged.
     Restless,
-    /// It was restless and has come to rest.
+    /// The key was rate-limited and has now converged.
     Found,
 }
 
@@ -110,7 +108,7 @@ impl<K: Key> Restless<K> {
         }
     }
 
-    /// The restless keys.
+    /// Returns the keys that have reached the limit of consecutive non-quiescent rounds.
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
         self.rounds.iter().filter(|(_, rounds)| **rounds >= self.after).map(|(key, _)| key)
     }

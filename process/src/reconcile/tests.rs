@@ -1,4 +1,4 @@
-//! The promises of the driver, on paused time.
+//! Tests of the reconcile driver's guarantees, run with tokio's clock paused.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::telemetry::test::capture;
 const RESYNC: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What every round records: when, since the start, and for which key.
+/// A log of rounds: the start time of each, in milliseconds since `origin`, and its key.
 #[derive(Clone)]
 struct Diary {
     origin: Instant,
@@ -27,12 +27,12 @@ impl Diary {
         self.rounds.lock().push((at_ms, key));
     }
 
-    /// What was recorded since the last call.
+    /// Returns and clears the rounds recorded since the last call.
     fn take(&self) -> Vec<(u64, &'static str)> {
         std::mem::take(&mut self.rounds.lock())
     }
 
-    /// A row without keys of its own, whose rounds take `takes`.
+    /// Returns a reconciler that lists no keys, and whose rounds last for `takes` and are recorded in this log.
     fn row(
         &self,
         takes: Duration,
@@ -54,7 +54,7 @@ fn quiet(_key: &'static str) -> Outcome {
     Outcome::quiescent("nothing to do")
 }
 
-/// Lets paused time pass, and with it everything that happens in it.
+/// Advances the paused clock by `ms`, which runs all tasks that are due in that time.
 async fn pass(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
@@ -203,7 +203,7 @@ async fn a_restless_key_is_warned_of_once_and_spaced() {
     let status = handle.status();
     assert_eq!((status.restless, status.restless_count), (vec!["a".to_owned()], 1));
 
-    // A wake-up from outside is not held back.
+    // The rate limit does not delay an external wake-up.
     handle.poke("a");
     pass(100).await;
     assert_eq!(diary.take(), [(2_500, "a")]);

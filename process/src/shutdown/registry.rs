@@ -1,4 +1,4 @@
-//! Which tasks run in a scope and in the scopes below it, by name.
+//! Counts, by name, the running tasks of a shutdown scope and its descendants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// The tasks of one scope. A task is counted in its own scope and in every scope above.
+/// The running tasks of one scope. A task is counted in its own scope and in every ancestor.
 #[derive(Debug)]
 pub(super) struct Registry {
     above: Option<Arc<Registry>>,
@@ -14,7 +14,8 @@ pub(super) struct Registry {
     total: watch::Sender<usize>,
 }
 
-/// Counts a task for as long as it lives, even when its runtime drops it half-way.
+/// A guard that counts a task as running until it is dropped, which also happens if the runtime drops the unfinished
+/// task.
 #[derive(Debug)]
 pub(super) struct Registered {
     tasks: Arc<Registry>,
@@ -40,7 +41,7 @@ impl Registry {
         Registered { tasks: Arc::clone(self), name }
     }
 
-    /// Returns when nothing runs. The state is read under the watch's own lock, so no end is missed.
+    /// Waits until no task is running. The count is read under the watch channel's lock, so no update is missed.
     pub(super) async fn emptied(&self) {
         let mut total = self.total.subscribe();
         total.wait_for(|total| *total == 0).await.expect("the sender lives in self");

@@ -1,4 +1,4 @@
-//! What a failure, a cancellation and a drain do to the tree of scopes.
+//! Tests of how failures, cancellation and draining affect the tree of shutdown scopes.
 
 use super::*;
 use crate::telemetry::test::capture;
@@ -128,7 +128,7 @@ async fn waiting_for_a_signal_returns_when_triggered() {
 async fn sigterm_cancels_the_scope() {
     let shutdown = Shutdown::new();
     let mut waiting = std::pin::pin!(shutdown.wait_for_signal());
-    // The first poll starts to listen; without it the signal would end the test.
+    // The first poll installs the signal handler. Without it, SIGTERM would kill the test process.
     assert!(futures::poll!(&mut waiting).is_pending());
     let own = std::process::id().to_string();
     assert!(std::process::Command::new("kill").args(["-TERM", &own]).status().unwrap().success());
@@ -136,7 +136,7 @@ async fn sigterm_cancels_the_scope() {
     assert!(shutdown.token().is_cancelled() && !shutdown.failed());
 }
 
-/// Set for the process that is to end although something in it never does.
+/// The environment variable that marks the test's child process, which blocks and must be forced to exit.
 const HELD: &str = "BERTH_TEST_HELD_PROCESS";
 
 #[test]
@@ -145,7 +145,7 @@ fn a_process_that_is_held_up_ends_all_the_same() {
         let shutdown = Shutdown::new();
         shutdown.end_process_within(Duration::ZERO);
         shutdown.trigger();
-        // If it does not end, this test ends well here, and the one that waits for it fails.
+        // If the forced exit does not happen, the test passes in this child process, which makes the parent test fail.
         std::thread::sleep(Duration::from_secs(10));
         return;
     }

@@ -1,4 +1,4 @@
-//! Carrying a trace from one process to the next, as a W3C `traceparent`.
+//! Propagates a trace between processes, as a W3C `traceparent`.
 
 use std::collections::HashMap;
 
@@ -18,13 +18,13 @@ pub fn traceparent() -> Option<String> {
     carrier.remove(TRACEPARENT)
 }
 
-/// Makes the remote context that `traceparent` names the parent of `span`, which must not have been entered yet.
-/// Text that is not a `traceparent` is ignored: a caller's broken tracing must not break its request.
+/// Sets the parent of `span` to the remote context in `traceparent`. `span` must not have been entered yet. An invalid
+/// `traceparent` is ignored, so that a caller's broken tracing does not fail its request.
 pub fn set_parent(span: &Span, traceparent: &str) {
     let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
     let context = TraceContextPropagator::new().extract(&carrier);
     if context.span().span_context().is_valid() {
-        // An error means that the span is disabled or was entered: it keeps the parent that it has.
+        // This fails if the span is disabled or was already entered. The span then keeps its current parent.
         let _ = span.set_parent(context);
     }
 }

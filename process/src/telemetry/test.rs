@@ -1,4 +1,4 @@
-//! Logs, captured for a test to look at.
+//! Captures logs so that tests can inspect them.
 
 use std::io;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::SubscriberExt;
 
-/// Our own records down to DEBUG; the libraries below us only when something is wrong.
+/// The log filter for tests: DEBUG in general, but only warnings and errors from the networking libraries.
 const FILTER: &str = "debug,h2=warn,hyper=warn,hyper_util=warn,rustls=warn,tonic=warn,tower=warn";
 
-/// What this thread has logged since [`capture`]. The capture ends when it is dropped.
+/// The lines that this thread has logged since [`capture`]. Dropping this value ends the capture.
 #[must_use = "dropping it ends the capture"]
 #[derive(Debug)]
 pub struct Captured {
@@ -38,13 +38,13 @@ pub fn capture() -> Captured {
 // === impl Captured ===
 
 impl Captured {
-    /// Every line that was logged: level, spans, target, message and fields.
+    /// Returns all captured lines, each with its level, spans, target, message and fields.
     pub fn lines(&self) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.written.0.lock()).into_owned();
         text.lines().map(|line| line.trim_start().to_owned()).collect()
     }
 
-    /// Whether a line contains `text`.
+    /// Returns whether any captured line contains `text`.
     pub fn contains(&self, text: &str) -> bool {
         self.lines().iter().any(|line| line.contains(text))
     }

@@ -15,7 +15,7 @@ use super::{Error, parse, provider};
 
 const PREFIX: &str = "sha256:";
 
-/// Written as `sha256:` and 64 hexadecimal digits.
+/// The SHA-256 of a CA certificate, written as `sha256:` and 64 hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pin(String);
 

@@ -16,19 +16,19 @@ use crate::signing_key;
 const CERTIFICATE: &str = "the server's certificate";
 const KEY: &str = "the server's key";
 
-/// Clones share the certificate.
+/// A server certificate that can be replaced at run time. Clones share the certificate.
 #[derive(Clone, Debug)]
 pub struct ServerCertificate(Arc<RwLock<Arc<CertifiedKey>>>);
 
 // === impl ServerCertificate ===
 
 impl ServerCertificate {
-    /// Fails if the key is not supported or belongs to another certificate.
+    /// Loads a certificate and its key. Fails if the key is not supported or belongs to another certificate.
     pub fn new(certificate: &Certificate) -> Result<Self, Error> {
         Ok(Self(Arc::new(RwLock::new(certified(certificate)?))))
     }
 
-    /// Serves `certificate` to new connections. After an error the previous one stays.
+    /// Serves `certificate` to new connections. On error, the previous certificate stays in use.
     pub fn replace(&self, certificate: &Certificate) -> Result<(), Error> {
         *self.0.write() = certified(certificate)?;
         Ok(())

@@ -1,4 +1,4 @@
-//! The controllers that a client accepts. The CA certificates can be replaced while it runs.
+//! The CA certificates with which a client verifies controllers. They can be replaced while the client runs.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use rustls::ClientConfig;
 
 use super::{ALPN_H2, Error, Pin, client_config, provider};
 
-/// Clones share the certificates.
+/// A replaceable set of trusted CA certificates. Clones share the set.
 #[derive(Clone, Debug)]
 pub struct Trust(Arc<RwLock<Arc<ClientConfig>>>);
 
@@ -19,7 +19,7 @@ impl Trust {
         client_config(ca_pem).map(Self::of)
     }
 
-    /// Trusts the CA with this pin, whose certificate the server has to send.
+    /// Trusts the CA whose certificate matches `pin`. The server must include that certificate in its chain.
     pub fn pinned(pin: Pin) -> Result<Self, Error> {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -31,7 +31,7 @@ impl Trust {
         Ok(Self::of(config))
     }
 
-    /// Trusts only `ca_pem` from now on. After an error nothing has changed.
+    /// Replaces the trusted CAs with those in `ca_pem`. On error, nothing changes.
     pub fn replace(&self, ca_pem: &str) -> Result<(), Error> {
         *self.0.write() = Arc::new(client_config(ca_pem)?);
         Ok(())

@@ -14,12 +14,12 @@ use crate::entropy::Entropy;
 
 const HEADER: &str = r#"{"typ":"JWT","alg":"EdDSA"}"#;
 
-/// A private key. It is stored as base64.
+/// A host's Ed25519 private key. It is serialised as base64.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostKey([u8; 32]);
 
-/// Checks the signature and the validity of a host's token.
+/// Verifies the signature and the validity period of a host's token, and returns its claims.
 pub fn verify_host(token: &str, public_key: &[u8], now_unix_ms: i64) -> Result<Claims, Error> {
     let (signed, signature) = token.rsplit_once('.').ok_or(Error::Malformed)?;
     let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| Error::Malformed)?;
@@ -32,25 +32,24 @@ pub fn verify_host(token: &str, public_key: &[u8], now_unix_ms: i64) -> Result<C
 // === impl HostKey ===
 
 impl HostKey {
-    /// A new key.
     pub fn generate(entropy: &Entropy) -> Self {
         let mut seed = [0; 32];
         entropy.fill(&mut seed);
         Self(seed)
     }
 
-    /// Another key, from which this one cannot be computed.
+    /// Derives a separate key for `purpose`. The original key cannot be computed from the derived key.
     pub(crate) fn derive(&self, purpose: &str) -> Self {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), purpose.as_bytes());
         Self(tag.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
-    /// What the controllers store.
+    /// Returns the public key, which the controllers store.
     pub fn public_key(&self) -> Vec<u8> {
         self.pair().public_key().as_ref().to_vec()
     }
 
-    /// A token of `key_id`, valid from now for `ttl`.
+    /// Returns a signed token for `key_id`, valid for `ttl` from `now_unix_ms`.
     pub fn sign(&self, key_id: &str, now_unix_ms: i64, ttl: Duration) -> String {
         let claims =
             serde_json::to_vec(&claims(key_id, now_unix_ms, ttl)).expect("strings and numbers are JSON");

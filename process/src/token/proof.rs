@@ -1,7 +1,8 @@
-//! The proof that whoever calls is who it says: it knows the secret that its id was made from.
+//! Proof of an agent's identity: the caller presents the secret from which its id was derived.
 //!
-//! Agents share one access key, which says that they are agents and not which. So each chooses a secret, and is known by
-//! the secret's fingerprint: whoever is told the id of another cannot act as that one, and nobody has to remember any secret.
+//! Agents share one access key, which shows that a caller is an agent but not which agent. Each agent therefore
+//! generates a secret and uses the secret's hash as its id. Knowing another agent's id is not enough to impersonate it,
+//! and the controllers do not have to store the secrets.
 
 use std::fmt;
 
@@ -11,35 +12,35 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::entropy::Entropy;
 
-/// The metadata that a proof travels in.
+/// The gRPC metadata key that carries the proof.
 pub const METADATA: &str = "berth-proof";
 
-/// What only its owner knows: 64 hexadecimal digits.
+/// The secret that proves ownership of an id: 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proof(String);
 
 // === impl Proof ===
 
 impl Proof {
-    /// A new one.
+    /// Generates a random secret.
     #[must_use]
     pub fn new(entropy: &Entropy) -> Self {
         Self(format!("{:032x}{:032x}", entropy.u128(), entropy.u128()))
     }
 
-    /// One that was kept.
+    /// Restores a proof from its stored text.
     #[must_use]
     pub fn from_text(text: String) -> Self {
         Self(text)
     }
 
-    /// For whoever keeps it.
+    /// Returns the secret as text, for storage.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.0
     }
 
-    /// The id that it is the proof of: 32 hexadecimal digits, half of its SHA-256.
+    /// Returns the id that this secret proves: the first half of its SHA-256, as 32 hexadecimal digits.
     #[must_use]
     pub fn id(&self) -> String {
         digest(&SHA256, self.0.as_bytes()).as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -58,24 +59,24 @@ impl fmt::Debug for Proof {
     }
 }
 
-/// Who a request proves to be from.
+/// The id that a request's proof establishes, or `None` if the request has no proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proven(Option<String>);
 
 // === impl Proven ===
 
 impl Proven {
-    /// That of a request with this metadata.
+    /// Derives the caller's id from the proof in a request's metadata.
     #[must_use]
     pub fn of(metadata: &MetadataMap) -> Self {
         let text = metadata.get(METADATA).and_then(|value| value.to_str().ok());
         Self(text.map(|text| Proof::from_text(text.to_owned()).id()))
     }
 
-    /// Whether it is from whoever has this id.
+    /// Checks that the request comes from the owner of `id`.
     ///
     /// # Errors
-    /// What the caller is told when it is not.
+    /// Returns `PermissionDenied` if the proof is missing or belongs to another id.
     pub fn check(&self, id: &str) -> Result<(), Status> {
         if self.0.as_deref() == Some(id) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Signs a client's requests, and says in which region they are.
+//! Signs a client's gRPC requests, and adds their region.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use super::{HostKey, METADATA, SCHEME, sign};
 use crate::clock::Clock;
 use crate::{region, telemetry};
 
-/// How long a token is valid. Longer than any call takes to start, short enough that a stolen one is soon useless.
+/// The lifetime of a token: longer than any call takes to start, and short enough that a stolen token soon expires.
 const LIFE: Duration = super::MAX_LIFETIME;
 
-/// A tonic interceptor that adds a token to every request, and the current trace. A token is used again until half
-/// its life is over. Clones share it.
+/// A tonic interceptor that adds a token and the current trace context to every request. A token is reused for half of
+/// its lifetime. Clones share the token.
 #[derive(Clone)]
 pub struct Signer {
     clock: Clock,
@@ -31,7 +31,7 @@ pub struct Signer {
     refresh: Arc<watch::Sender<Option<String>>>,
 }
 
-/// What tokens are signed with.
+/// The key with which tokens are signed.
 #[derive(Clone)]
 pub enum Key {
     /// The secret of an access key.
@@ -54,12 +54,12 @@ struct Signed {
 // === impl Signer ===
 
 impl Signer {
-    /// Signs as `access_key_id` with its secret.
+    /// Creates a signer from an access key id and its secret.
     pub fn new(access_key_id: impl Into<String>, secret: impl Into<String>, clock: Clock) -> Self {
         Self::with_key(access_key_id.into(), Key::Secret(secret.into()), clock)
     }
 
-    /// Signs as `access_key_id` with either kind of key.
+    /// Creates a signer from an access key id and either a secret or a host key.
     pub fn with_key(access_key_id: String, key: Key, clock: Clock) -> Self {
         let current = Arc::new(Mutex::new(Current { access_key_id, key, signed: None }));
         Self { clock, region: None, proof: None, session: None, current, refresh: Arc::default() }
@@ -70,8 +70,8 @@ impl Signer {
         *self.current.lock() = Current { access_key_id, key, signed: None };
     }
 
-    /// Has the [`Credential`](crate::credential::Credential) behind this signer refreshed at `controller`. Call it when a
-    /// session opens or is rejected.
+    /// Requests a refresh of this signer's [`Credential`](crate::credential::Credential) from `controller`. Call it
+    /// when a session opens or is rejected.
     pub fn request_refresh(&self, controller: &str) {
         self.refresh.send_replace(Some(controller.to_owned()));
     }
@@ -82,26 +82,28 @@ impl Signer {
         requests
     }
 
-    /// The same for requests in a region. A name that cannot be one is one that nobody serves.
+    /// Sets the region of the signed requests. A name that is not valid in metadata is sent as `?`, which matches no
+    /// region.
     #[must_use]
     pub fn in_region(self, region: Option<&str>) -> Self {
         let region = region.map(|name| name.parse().unwrap_or_else(|_| MetadataValue::from_static("?")));
         Self { region, ..self }
     }
 
-    /// The same with another clock. It still shares its key with this signer.
+    /// Sets the signer's clock. The result still shares its key with the signer's clones.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// The same for somebody who can prove who it is.
+    /// Adds `proof` of the caller's identity to every request.
     #[must_use]
     pub fn with_proof(self, proof: &Proof) -> Self {
         Self { proof: Some(proof.header()), ..self }
     }
 
-    /// The same for temporary credentials. A text that cannot be a session token is one that no controller accepts.
+    /// Adds the session token of temporary credentials to every request. A token that is not valid in metadata is sent
+    /// as `?`, which controllers reject.
     #[must_use]
     pub fn with_session_token(self, token: Option<&str>) -> Self {
         let session = token.map(|token| {
@@ -169,7 +171,8 @@ impl fmt::Debug for Signer {
 // === impl Signed ===
 
 impl Signed {
-    /// Before it was signed, it is not: then the clock was set back, and the server might find the token early.
+    /// Returns whether the token can be reused. A token signed after `now_unix_ms` cannot: the clock was set back, and
+    /// the server might reject the token as not yet valid.
     fn is_fresh(&self, now_unix_ms: i64) -> bool {
         let half_ms = i64::try_from(LIFE.as_millis() / 2).unwrap_or(i64::MAX);
         (0..half_ms).contains(&now_unix_ms.saturating_sub(self.signed_unix_ms))
