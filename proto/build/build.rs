@@ -1,5 +1,5 @@
-//! Compiles the schema without protoc, and derives from it the AWS spelling of every enum value and how messages are
-//! printed.
+//! Compiles the schema without protoc, and generates the AWS spelling of every enum value and the `Debug` impls of
+//! messages.
 
 mod printed;
 mod services;
@@ -44,13 +44,14 @@ fn proto_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Every message that becomes a struct.
+/// Returns every message for which a Rust struct is generated.
 fn messages(pool: &DescriptorPool) -> impl Iterator<Item = MessageDescriptor> {
     pool.all_messages()
         .filter(|message| message.package_name().starts_with("berth.") && !message.is_map_entry())
 }
 
-/// One `Portable` impl for every message. Most that no call carries are only parts of others: theirs is compiled where it is used.
+/// Generates a `Portable` impl for every message. Most messages that are not an RPC's request or response only occur
+/// inside others, so their impls are `#[inline]` and compiled only where used.
 fn portable(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let carried: Vec<_> = methods.flat_map(|method| [method.input(), method.output()]).collect();
@@ -66,7 +67,7 @@ fn path(message: &MessageDescriptor) -> String {
     path_of(message.package_name(), message.parent_message(), message.name())
 }
 
-/// Where prost puts a type: one within a message is in a module with the message's name.
+/// Returns the Rust path of a generated type. prost puts a nested type into a module named after the parent message.
 fn path_of(package: &str, parent: Option<MessageDescriptor>, name: &str) -> String {
     let within = match parent {
         Some(parent) => snake(&path(&parent)).replace("::_", "::"),
@@ -75,7 +76,7 @@ fn path_of(package: &str, parent: Option<MessageDescriptor>, name: &str) -> Stri
     format!("{within}::{}", rust_type(name))
 }
 
-/// One `AwsName` impl for every enum of the ECS package.
+/// Generates an `AwsName` impl for every enum of the ECS package.
 fn aws_names(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
     let option = pool
         .get_extension_by_name("berth.options.v1.aws_name")
@@ -114,12 +115,12 @@ fn write_impl(
     writeln!(code, "            _ => \"\",\n        }}\n    }}\n}}")
 }
 
-/// The name prost gives a type.
+/// Returns the name that prost gives a type.
 fn rust_type(name: &str) -> String {
     upper_camel(&snake(name))
 }
 
-/// The name prost gives an enum value: its own without the enum's name before it.
+/// Returns the variant name that prost gives an enum value: the value's name without the enum's name as a prefix.
 fn variant(kind: &str, value: &str) -> String {
     let prefix = format!("{}_", snake(kind).to_uppercase());
     upper_camel(&value.strip_prefix(&prefix).unwrap_or(value).to_lowercase())

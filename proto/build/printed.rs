@@ -1,4 +1,5 @@
-//! How every message is printed: as prost would derive it, but without secrets, and compiled only where one is.
+//! Generates the `Debug` impls of messages. They match prost's, except that they omit secrets and are compiled only
+//! where used.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -8,7 +9,7 @@ use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, OneofDescriptor};
 
 use super::{messages, path, path_of};
 
-/// One `Debug` impl for every message.
+/// Generates a `Debug` impl for every message.
 pub(crate) fn impls(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     let option =
         pool.get_extension_by_name("berth.options.v1.secret").ok_or("the schema lost its secret option")?;
@@ -39,7 +40,7 @@ pub(crate) fn impls(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     Ok(code)
 }
 
-/// The member of the struct that holds a field: its name, and what prints it.
+/// Returns the name of the struct field that holds a protobuf field, and the expression that formats it.
 fn member(field: &FieldDescriptor) -> (String, String) {
     if let Some(oneof) = oneof(field) {
         return (oneof.name().to_owned(), format!("&self.r#{}", oneof.name()));
@@ -57,7 +58,7 @@ fn member(field: &FieldDescriptor) -> (String, String) {
     (field.name().to_owned(), value)
 }
 
-/// Not the one that stands for `optional`.
+/// Returns the oneof that contains a field, ignoring the synthetic oneof of an `optional` field.
 fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
 }

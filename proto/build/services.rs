@@ -1,4 +1,4 @@
-//! The Rust side of every service: a trait to implement, and a client, both over `crate::rpc`.
+//! Generates the server trait and the client of every gRPC service, both built on `crate::rpc`.
 
 use std::fmt::Write as _;
 
@@ -6,20 +6,20 @@ use prost_build::{Method, Service, ServiceGenerator};
 
 use super::snake;
 
-/// Writes services as modules `…_server` and `…_client`.
+/// Generates a `…_server` and a `…_client` module for each service.
 pub(crate) struct Services;
 
 // === impl Services ===
 
 impl ServiceGenerator for Services {
     fn generate(&mut self, service: Service, code: &mut String) {
-        // Only writing to a full disk fails, and this is memory.
+        // Writing to a `String` cannot fail.
         let _ = server(code, &service).and_then(|()| client(code, &service));
     }
 }
 
-/// Not by `async_trait`: it gives each method bounds of its own, under which the compiler proves anew that all of the state
-/// may go to another thread.
+/// Generates the server module of a service. It avoids `async_trait`, which gives each method separate bounds and so
+/// makes the compiler prove again for each that the whole state is `Send`.
 fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     let name = &service.name;
     writeln!(code, "pub mod {}_server {{", snake(name))?;
@@ -89,7 +89,7 @@ fn client(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "    }}\n}}")
 }
 
-/// How both sides call what one is made with.
+/// Returns the name of the `Client` and `Call` method that implements this kind of RPC.
 fn kind(method: &Method) -> &'static str {
     match (method.client_streaming, method.server_streaming) {
         (false, false) => "unary",
@@ -107,7 +107,7 @@ fn path(service: &Service, method: &Method) -> String {
     format!("/{}/{}", full_name(service), method.proto_name)
 }
 
-/// Types are named from the package's own module, and services are one below.
+/// Returns the path of the request type. Types are in the package's module, and services in a submodule of it.
 fn input(method: &Method) -> String {
     format!("super::{}", method.input_type)
 }

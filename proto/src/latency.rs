@@ -1,11 +1,11 @@
-//! How proxies and controllers speak of many durations: by how many are in each of a few buckets.
+//! The latency histogram that proxies report to controllers.
 //!
-//! Four buckets double a duration, so that one of them says it to a tenth, up to four minutes.
+//! There are four buckets for each doubling, so a bucket gives a duration to within about 10%, up to four minutes.
 
-/// How many buckets there are. The last has all that is longer.
+/// The number of histogram buckets. The last bucket also holds all longer durations.
 pub const BUCKETS: usize = 108;
 
-/// The bucket of a duration.
+/// Returns the bucket of a duration in microseconds.
 pub fn bucket(micros: u64) -> usize {
     if micros < 4 {
         return usize::try_from(micros).unwrap_or(0);
@@ -16,7 +16,7 @@ pub fn bucket(micros: u64) -> usize {
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
-/// The shortest duration of a bucket, in microseconds.
+/// Returns the lower bound of a bucket, in microseconds.
 pub fn begin(bucket: usize) -> u64 {
     let number = u64::try_from(bucket.min(BUCKETS)).unwrap_or(0);
     if number < 4 { number } else { (4 + number % 4) << (number / 4 - 1) }

@@ -1,13 +1,14 @@
-//! The schema of Berth: one set of messages for both wires.
+//! Berth's API schema: one set of messages for both gRPC and the AWS protocols.
 //!
-//! Generated from `proto/berth`. Written by hand are only the AWS spelling of enum values, which the
-//! schema itself carries as an option, and what numbers in it stand for ([`latency`]). Fields that are secrets say so in the schema, and are never printed. This crate may use no other crate of the workspace.
+//! The messages are generated from `proto/berth`. Options in the schema give the AWS spelling of enum values, and mark
+//! secret fields, which are never printed. The RPC runtime ([`rpc`]) and the meaning of some numeric fields
+//! ([`latency`], [`routes`]) are written by hand. This crate must not depend on any other crate of the workspace.
 #![forbid(unsafe_code)]
 #![allow(clippy::allow_attributes_without_reason, reason = "attributes of the generated code")]
 #![cfg_attr(test, allow(dead_code, reason = "what the generated code calls"))]
 
-/// A file that the build has written. It is large, and left out where this crate is compiled once more for its lints: tests
-/// that need it are outside.
+/// Includes a file that the build script generated. These files are large, so they are left out when the crate is
+/// compiled again with `cfg(test)` for linting. Tests that need them are integration tests.
 macro_rules! generated {
     ($name:literal) => {
         #[cfg(not(test))]
@@ -15,7 +16,7 @@ macro_rules! generated {
     };
 }
 
-/// A package of the schema.
+/// Declares the module of one protobuf package.
 macro_rules! version {
     ($module:ident, $package:literal) => {
         #[allow(unreachable_pub, clippy::all, reason = "generated code")]
@@ -30,27 +31,27 @@ mod printed;
 pub mod routes;
 pub mod rpc;
 
-/// The ECS API: messages, members and operations named as AWS names them.
+/// The ECS API. Messages, fields and operations have AWS's names.
 pub mod ecs {
     version!(v1, "berth.ecs.v1");
 }
 
-/// The part of the STS API that says who a caller is.
+/// The subset of the STS API for caller identity and temporary credentials.
 pub mod sts {
     version!(v1, "berth.sts.v1");
 }
 
-/// The part of the EC2 API that tells networks.
+/// The subset of the EC2 API for VPC networking.
 pub mod ec2 {
     version!(v1, "berth.ec2.v1");
 }
 
-/// The part of the IAM API that keeps roles.
+/// The supported subset of the IAM API.
 pub mod iam {
     version!(v1, "berth.iam.v1");
 }
 
-/// The part of the Elastic Load Balancing API that is served.
+/// The supported subset of the Elastic Load Balancing API.
 pub mod elb {
     version!(v2, "berth.elb.v2");
 }
@@ -60,42 +61,42 @@ pub mod classic {
     version!(v1, "berth.classic.v1");
 }
 
-/// The part of the CloudFormation API that is served.
+/// The supported subset of the CloudFormation API.
 pub mod cloudformation {
     version!(v1, "berth.cloudformation.v1");
 }
 
-/// The part of the CodeDeploy API that is about services of ECS.
+/// The subset of the CodeDeploy API for ECS services.
 pub mod codedeploy {
     version!(v1, "berth.codedeploy.v1");
 }
 
-/// The part of the Certificate Manager API that is served.
+/// The supported subset of the Certificate Manager API.
 pub mod acm {
     version!(v1, "berth.acm.v1");
 }
 
-/// The part of the Route 53 API that is served.
+/// The supported subset of the Route 53 API.
 pub mod route53 {
     version!(v1, "berth.route53.v1");
 }
 
-/// The part of the Cloud Map API that names services.
+/// The subset of the Cloud Map API for service discovery.
 pub mod discovery {
     version!(v1, "berth.discovery.v1");
 }
 
-/// What controllers and proxies say to each other.
+/// The protocol between controllers and proxies.
 pub mod traffic {
     version!(v1, "berth.traffic.v1");
 }
 
-/// The part of the Application Auto Scaling API that tells what scales.
+/// The supported subset of the Application Auto Scaling API.
 pub mod autoscaling {
     version!(v1, "berth.autoscaling.v1");
 }
 
-/// The part of the CloudWatch API that is served: metrics and alarms.
+/// The supported subset of the CloudWatch API: metrics and alarms.
 pub mod cloudwatch {
     version!(v1, "berth.cloudwatch.v1");
 }
@@ -105,12 +106,12 @@ pub mod cloudtrail {
     version!(v1, "berth.cloudtrail.v1");
 }
 
-/// What users and roles have called.
+/// The audit trail: the API calls that users and roles have made.
 pub mod audit {
     version!(v1, "berth.audit.v1");
 }
 
-/// The image registry: the part of the ECR API that is served.
+/// The image registry: the supported subset of the ECR API.
 pub mod ecr {
     version!(v1, "berth.ecr.v1");
 }
@@ -135,27 +136,27 @@ pub mod secretsmanager {
     version!(v1, "berth.secretsmanager.v1");
 }
 
-/// Logs: the part of the CloudWatch Logs API that the output of containers is read with.
+/// The subset of the CloudWatch Logs API for reading container output.
 pub mod logs {
     version!(v1, "berth.logs.v1");
 }
 
-/// What controllers and agents say to each other.
+/// The protocol between controllers and agents.
 pub mod agent {
     version!(v1, "berth.agent.v1");
 }
 
-/// What controllers say among themselves.
+/// The protocol between controllers.
 pub mod peer {
     version!(v1, "berth.peer.v1");
 }
 
-/// What the command line asks for beyond the ECS API.
+/// Administrative operations that the CLI needs beyond the ECS API.
 pub mod admin {
     version!(v1, "berth.admin.v1");
 }
 
-/// What the scheduler can say and do beyond the ECS API.
+/// Scheduler operations that the ECS API lacks: placement explanations, drains and rebalancing.
 pub mod scheduler {
     version!(v1, "berth.scheduler.v1");
 }
@@ -170,12 +171,12 @@ pub mod asg {
     version!(v1, "berth.asg.v1");
 }
 
-/// Groups, machines and drivers, as Berth shows them.
+/// Berth's read-only API for Auto Scaling groups, their machines and machine drivers.
 pub mod capacity {
     version!(v1, "berth.capacity.v1");
 }
 
-/// The part of the EventBridge API that is served.
+/// The supported subset of the EventBridge API.
 pub mod events {
     version!(v1, "berth.events.v1");
 }
@@ -190,7 +191,7 @@ pub mod jobs {
     version!(v1, "berth.jobs.v1");
 }
 
-/// The part of the SNS API that is served.
+/// The supported subset of the SNS API.
 pub mod sns {
     version!(v1, "berth.sns.v1");
 }
@@ -205,13 +206,13 @@ pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/desc
 
 /// The spelling that the AWS API uses for an enum value.
 pub trait AwsName: Copy + Sized + 'static {
-    /// Every value that has a spelling, in the order of the schema.
+    /// Every enum value that has an AWS spelling, in schema order.
     const ALL: &'static [Self];
 
-    /// The spelling, such as `essential` or `RUNNING`; empty for the unspecified value.
+    /// Returns the AWS spelling, such as `essential` or `RUNNING`. It is empty for the unspecified value.
     fn aws_name(self) -> &'static str;
 
-    /// The value with this spelling.
+    /// Returns the enum value with this AWS spelling.
     fn from_aws_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|value| value.aws_name() == name)
     }

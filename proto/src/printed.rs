@@ -1,10 +1,11 @@
-//! Messages in logs and errors: with the names of enum values, and without what the schema calls a secret.
+//! `Debug` output of messages, for logs and errors. It shows enum values by name, and omits fields that the schema
+//! marks as secret.
 
 use std::fmt::{Debug, DebugStruct, Formatter, Result};
 
 generated!("printed");
 
-/// A message up to its end.
+/// Formats a message's name and fields. The caller finishes the returned `DebugStruct`.
 fn members<'a, 'b>(
     formatter: &'a mut Formatter<'b>,
     message: &str,
@@ -18,7 +19,8 @@ fn members<'a, 'b>(
     printed
 }
 
-/// A value of the enum `E`. One that only a later version knows stays a number.
+/// Formats a value of the enum `E` by name. An unknown value, such as one from a later version, is formatted as a
+/// number.
 fn named<E: TryFrom<i32> + Debug>(number: &i32) -> impl Debug {
     std::fmt::from_fn(|formatter| -> Result {
         match E::try_from(*number) {

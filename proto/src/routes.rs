@@ -1,17 +1,18 @@
-//! How a proxy and a controller find out which entries of a routing table differ, without sending them.
+//! Digests that let a proxy and a controller find which entries of a routing table differ, without sending the entries.
 //!
-//! Entries fall into buckets by their keys. The proxy sends one digest for each bucket, and the controller replaces the buckets whose
-//! digests differ from its own. Neither needs a history, so this works with any controller and after a restore.
+//! Entries fall into buckets by their keys. The proxy sends one digest for each bucket, and the controller replaces the
+//! buckets whose digests differ from its own. Neither needs a history, so this works with any controller and after a
+//! restore.
 
 /// The number of buckets. Their digests take 4 KiB.
 pub const BUCKETS: u32 = 512;
 
-/// The bucket of an entry.
+/// Returns the bucket of a routing table entry's key.
 pub const fn bucket(key: u64) -> u32 {
     (key % BUCKETS as u64) as u32
 }
 
-/// The digest of each bucket, from the key and the version of every entry. That of an empty bucket is 0.
+/// Computes the digest of each bucket from the key and version of every entry. An empty bucket has the digest 0.
 pub fn digests(entries: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
     let mut digests = vec![0_u64; BUCKETS as usize];
     for (key, version) in entries {

@@ -1,7 +1,8 @@
-//! What carries the services of the schema.
+//! The gRPC runtime for the schema's services.
 //!
-//! The code that tonic generates compiles the whole way of a call anew for every operation. There are hundreds, and that
-//! was a third of a controller. Here only what knows a message is compiled for it, and tonic carries bytes.
+//! tonic's generated code instantiates the whole call path for every operation. With hundreds of operations, that makes
+//! up a third of the controller binary. Here only the code that depends on the message type is instantiated, and tonic
+//! handles raw bytes.
 
 pub mod client;
 pub mod server;
@@ -14,12 +15,13 @@ use prost::{DecodeError, Message};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// A message of the schema. What reads and writes it is compiled here, once, and not in each crate that does.
+/// A message of the schema. Its decoding and encoding are compiled once in this crate, instead of in every crate that
+/// uses them.
 pub trait Portable: Message + Default + 'static {
-    /// Reads all of `bytes`.
+    /// Decodes a message from the whole of `bytes`.
     fn read(bytes: &[u8]) -> Result<Self, DecodeError>;
 
-    /// All of its bytes.
+    /// Returns the encoded message.
     fn written(&self) -> Vec<u8>;
 }
 
@@ -47,10 +49,11 @@ generated!("portable");
 
 portable!(prost_types::Value);
 
-/// Takes one field of a message from the front of the bytes.
+/// A callback that decodes one field of a message from the front of the buffer.
 type Field<'a> = dyn FnMut(u32, WireType, &mut &[u8], DecodeContext) -> Result<(), DecodeError> + 'a;
 
-/// What prost does for each message: the way through its fields.
+/// Calls `field` for each field of an encoded message. This is prost's decoding loop, compiled once for all message
+/// types.
 fn merge(mut rest: &[u8], field: &mut Field<'_>) -> Result<(), DecodeError> {
     while !rest.is_empty() {
         let (tag, wire_type) = decode_key(&mut rest)?;
@@ -59,15 +62,16 @@ fn merge(mut rest: &[u8], field: &mut Field<'_>) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Messages of any type: what comes in is yet to be read, what goes out is written.
+/// A pass-through codec for messages of any type. Incoming messages stay encoded, and outgoing messages are already
+/// encoded.
 #[derive(Clone, Copy, Debug)]
 struct Whole;
 
-/// Messages of one type out, and of another in.
+/// A codec that encodes outgoing messages of type `O` and decodes incoming messages of type `I`.
 #[derive(Debug)]
 struct Typed<O, I>(PhantomData<(O, I)>);
 
-/// Reads a message that came in.
+/// Decodes an incoming message.
 fn read<M: Portable>(message: &[u8]) -> Result<M, Status> {
     M::read(message).map_err(unreadable)
 }

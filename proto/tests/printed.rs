@@ -1,4 +1,4 @@
-//! Messages that are printed, in logs and errors, can be read and keep their secrets.
+//! Tests that the `Debug` output of messages is readable and omits secrets.
 #![forbid(unsafe_code)]
 
 use berth_proto::{agent, ecs, secretsmanager, ssm};

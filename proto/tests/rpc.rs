@@ -1,4 +1,4 @@
-//! A client and a server of the schema understand each other, and say what is wrong as every gRPC program does.
+//! Tests that generated clients and servers interoperate, and return the standard gRPC status codes for errors.
 #![forbid(unsafe_code)]
 
 use berth_proto::traffic::v1::proxies_client::ProxiesClient;
@@ -7,7 +7,7 @@ use berth_proto::traffic::v1::{KeepAccessLogRequest, KeepAccessLogResponse, Repo
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// Refuses lines for no load balancer, and answers each report with a table.
+/// A test service that rejects access log lines without a load balancer, and responds to each report with a table.
 struct Echo;
 
 impl Proxies for Echo {
@@ -66,7 +66,7 @@ async fn what_a_server_does_not_have_is_unimplemented_and_what_is_no_message_an_
     use tonic::codegen::http::uri::PathAndQuery;
     let ask = async |path: &'static str| {
         let mut grpc = tonic::client::Grpc::new(ProxiesServer::new(Echo));
-        // A report is no line of a log: its first member is text, and this one a number.
+        // The wrong message type: field 1 of `KeepAccessLogRequest` is a string, but here it is a number.
         let table = berth_proto::traffic::v1::AccessLogLine { at_ms: 1, ..Default::default() };
         let codec = tonic_prost::ProstCodec::<_, KeepAccessLogResponse>::default();
         grpc.unary(Request::new(table), PathAndQuery::from_static(path), codec).await.map(|_| ()).unwrap_err()

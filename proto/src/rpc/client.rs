@@ -1,4 +1,4 @@
-//! The side of a service that asks.
+//! The client side of the gRPC runtime.
 
 use std::marker::PhantomData;
 
@@ -14,14 +14,14 @@ pub use tonic::{IntoRequest, IntoStreamingRequest, Request, Response, Status, St
 
 use super::{Portable, Typed, Whole, read};
 
-/// Asks a service `S` over `T`.
+/// A client of the gRPC service `S`, over the transport `T`.
 #[derive(Clone, Debug)]
 pub struct Client<T, S> {
     grpc: Grpc<T>,
     service: PhantomData<S>,
 }
 
-/// What calls go over, such as a channel.
+/// A transport for gRPC calls, such as a tonic channel.
 pub trait Transport:
     GrpcService<
         Body,
@@ -43,18 +43,18 @@ impl<T> Transport for T where
 // === impl Client ===
 
 impl<T, S> Client<T, S> {
-    /// Asks over `transport`.
+    /// Creates a client that sends its calls over `transport`.
     pub fn new(transport: T) -> Self {
         Self { grpc: Grpc::new(transport), service: PhantomData }
     }
 
-    /// Refuses longer answers. Without this the limit is 4 MiB.
+    /// Sets the maximum size of a response. The default is 4 MiB.
     #[must_use]
     pub fn max_decoding_message_size(self, bytes: usize) -> Self {
         Self { grpc: self.grpc.max_decoding_message_size(bytes), ..self }
     }
 
-    /// Refuses to send longer requests. Without this there is no limit.
+    /// Sets the maximum size of a request. By default there is no limit.
     #[must_use]
     pub fn max_encoding_message_size(self, bytes: usize) -> Self {
         Self { grpc: self.grpc.max_encoding_message_size(bytes), ..self }
@@ -62,14 +62,14 @@ impl<T, S> Client<T, S> {
 }
 
 impl<T, S, F: Interceptor> Client<InterceptedService<T, F>, S> {
-    /// Asks over `transport`, with what `interceptor` adds to each request.
+    /// Creates a client that passes each request through `interceptor`.
     pub fn with_interceptor(transport: T, interceptor: F) -> Self {
         Self::new(InterceptedService::new(transport, interceptor))
     }
 }
 
 impl<T: Transport, S> Client<T, S> {
-    /// One request, one answer.
+    /// Makes a unary call: one request and one response.
     pub(crate) fn unary<Q: Portable, A: Portable>(
         &mut self,
         request: Request<Q>,
@@ -97,7 +97,7 @@ impl<T: Transport, S> Client<T, S> {
         self.grpc.unary(request, PathAndQuery::from_static(path), Whole).await
     }
 
-    /// One request, a stream of answers.
+    /// Makes a call with one request and a stream of responses.
     pub(crate) async fn server_streaming<Q, A>(
         &mut self,
         request: Request<Q>,
@@ -112,7 +112,7 @@ impl<T: Transport, S> Client<T, S> {
         self.grpc.server_streaming(request, PathAndQuery::from_static(path), codec).await
     }
 
-    /// A stream of requests, one answer.
+    /// Makes a call with a stream of requests and one response.
     pub(crate) async fn client_streaming<Q, M, A>(
         &mut self,
         requests: Request<Q>,
@@ -128,7 +128,7 @@ impl<T: Transport, S> Client<T, S> {
         self.grpc.client_streaming(requests, PathAndQuery::from_static(path), codec).await
     }
 
-    /// Streams both ways.
+    /// Makes a bidirectional streaming call.
     pub(crate) async fn streaming<Q, M, A>(
         &mut self,
         requests: Request<Q>,

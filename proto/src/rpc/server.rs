@@ -1,4 +1,4 @@
-//! The side of a service that answers.
+//! The server side of the gRPC runtime.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ pub use tonic::{Request, Response, Status, Streaming};
 
 use super::{Portable, Typed, Whole, read};
 
-/// Serves what `T` answers to the methods of the service `S`.
+/// A server that dispatches the calls of the gRPC service `S` to the implementation `T`.
 #[derive(Debug)]
 pub struct Server<T, S> {
     served: Arc<T>,
@@ -25,22 +25,22 @@ pub struct Server<T, S> {
     service: PhantomData<S>,
 }
 
-/// The longest messages, in bytes, where tonic's own limits are not meant.
+/// The maximum message sizes, in bytes. `None` means tonic's default.
 #[derive(Clone, Copy, Debug, Default)]
 struct Limits {
     decoding: Option<usize>,
     encoding: Option<usize>,
 }
 
-/// A service of the schema.
+/// A gRPC service of the schema.
 pub trait Named {
-    /// What calls know it by.
+    /// The fully qualified service name, as it appears in request paths.
     const NAME: &'static str;
 }
 
-/// What a service does when `T` answers.
+/// Maps the methods of a gRPC service to the implementation `T`.
 pub trait Methods<T>: Named {
-    /// The method at a path.
+    /// Returns the handler for a request path, or `None` for an unknown method.
     fn method(path: &str) -> Option<fn(Arc<T>, Call) -> Answering>;
 }
 
@@ -51,60 +51,60 @@ pub trait Check: Sync {
     fn check(&self, message: &[u8]) -> Result<(), Status>;
 }
 
-/// Authorises a request after it is decoded and before its handler sees it. Middleware puts an `Arc<dyn Authorize>` into
-/// the request's extensions. Of a stream of requests, it gets the first.
+/// Authorises a request after it is decoded and before its handler sees it. Middleware puts an `Arc<dyn Authorize>`
+/// into the request's extensions. For a stream of requests, only the first is authorised.
 pub trait Authorize: Send + Sync {
     /// Returns the status with which the request is rejected, if any.
     fn authorize(&self, request: Decoded<'_>) -> Result<(), Status>;
 }
 
-/// A request, as [`Authorize`] gets it.
+/// A decoded request, as passed to [`Authorize`].
 #[derive(Clone, Copy, Debug)]
 pub struct Decoded<'a> {
-    /// The message.
+    /// The decoded request message.
     pub message: &'a dyn Any,
-    /// The same, encoded.
+    /// The request message in its encoded form.
     pub encoded: &'a Bytes,
     /// Whether the call has a stream in either direction.
     pub is_stream: bool,
 }
 
-/// A call that waits for its answer.
+/// An incoming gRPC call that has not been handled yet.
 #[derive(Debug)]
 pub struct Call {
     request: http::Request<Body>,
     limits: Limits,
 }
 
-/// The answer to a call, as it is made.
+/// The future of a call's HTTP response.
 pub type Answering = BoxFuture<http::Response<Body>, Infallible>;
 
-/// What a method with one answer gives.
+/// The future that a unary method returns.
 type Reply<'a, A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
 
-/// Such a method of `T`, whatever its messages are.
+/// A unary method of `T` with its message types erased: it takes and returns encoded bytes.
 type Unary<T> = fn(&T, Request<Bytes>) -> Result<Reply<'_, Vec<u8>>, Status>;
 
-/// An answer that is written when it is there.
+/// A future that encodes a response once it is ready.
 struct Written<'a, A>(Reply<'a, A>);
 
-/// Leaves the request encoded for [`open`], and encodes responses of type `M`.
+/// A codec that leaves the request encoded for [`open`], and encodes responses of type `M`.
 struct Unopened<M>(PhantomData<M>);
 
-/// Decodes a stream of requests of type `Q` and has the first authorised. Encodes responses of type `M`.
+/// A codec that decodes a stream of requests of type `Q`, authorises the first, and encodes responses of type `M`.
 struct Guarded<M, Q> {
-    /// Until a message has passed it.
+    /// The authoriser. Cleared once the first message has been authorised.
     guard: Option<Arc<dyn Authorize>>,
     types: PhantomData<(M, Q)>,
 }
 
-/// A method that is called once.
+/// Adapts an `FnOnce` handler to a `Service` that is called only once.
 struct Once<F>(Option<F>);
 
-/// Why a method is there when its request comes.
+/// The `expect` message for taking the handler out of [`Once`].
 const ONE: &str = "a call has one request";
 
-/// Reads the message of a request.
+/// Checks, decodes and authorises a unary request.
 pub(crate) fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
     open_call(request, false)
 }
@@ -120,7 +120,7 @@ fn open_call<Q: Portable>(request: Request<Bytes>, is_stream: bool) -> Result<Re
     Ok(request.map(|_| message))
 }
 
-/// Writes the message of an answer.
+/// Wraps a response future so that it yields the encoded message.
 pub(crate) fn written<A: Portable>(reply: Reply<'_, A>) -> Reply<'_, Vec<u8>> {
     Box::pin(Written(reply))
 }
@@ -128,24 +128,24 @@ pub(crate) fn written<A: Portable>(reply: Reply<'_, A>) -> Reply<'_, Vec<u8>> {
 // === impl Server ===
 
 impl<T, S> Server<T, S> {
-    /// Lets `served` answer.
+    /// Creates a server that dispatches calls to `served`.
     pub fn new(served: T) -> Self {
         Self { served: Arc::new(served), limits: Limits::default(), service: PhantomData }
     }
 
-    /// Lets `served` answer what `interceptor` lets through.
+    /// Creates a server that passes each request through `interceptor` before dispatching it to `served`.
     pub fn with_interceptor<F: Interceptor>(served: T, interceptor: F) -> InterceptedService<Self, F> {
         InterceptedService::new(Self::new(served), interceptor)
     }
 
-    /// Refuses longer requests. Without this the limit is 4 MiB.
+    /// Sets the maximum size of a request. The default is 4 MiB.
     #[must_use]
     pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
         self.limits.decoding = Some(bytes);
         self
     }
 
-    /// Refuses to send longer answers. Without this there is no limit.
+    /// Sets the maximum size of a response. By default there is no limit.
     #[must_use]
     pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
         self.limits.encoding = Some(bytes);
@@ -183,14 +183,14 @@ impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
 // === impl Call ===
 
 impl Call {
-    /// One request, one answer.
+    /// Serves a unary call: one request and one response.
     pub(crate) fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> Answering {
         let mut grpc = self.grpc(Whole);
         let method = move |request| async move { method(&served, request)?.await };
         Box::pin(async move { Ok(grpc.unary(Once(Some(method)), self.request).await) })
     }
 
-    /// One request, a stream of answers.
+    /// Serves a call with one request and a stream of responses.
     pub fn server_streaming<Q, A, M, R, F>(self, method: F) -> Answering
     where
         Q: Portable,
@@ -207,7 +207,7 @@ impl Call {
         Box::pin(async move { Ok(grpc.server_streaming(Once(Some(method)), self.request).await) })
     }
 
-    /// A stream of requests, one answer.
+    /// Serves a call with a stream of requests and one response.
     pub fn client_streaming<Q, A, R, F>(self, method: F) -> Answering
     where
         Q: Portable,
@@ -219,7 +219,7 @@ impl Call {
         Box::pin(async move { Ok(grpc.client_streaming(Once(Some(method)), self.request).await) })
     }
 
-    /// Streams both ways.
+    /// Serves a bidirectional streaming call.
     pub fn streaming<Q, A, M, R, F>(self, method: F) -> Answering
     where
         Q: Portable,
