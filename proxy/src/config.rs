@@ -1,4 +1,4 @@
-//! The command line and the environment.
+//! The proxy's command-line flags and environment variables.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! What has to hold for any condition and any request. Asked by a target of `fuzz/`, and by a test.
+//! Invariants that must hold for any rule condition and any request. The targets in `fuzz/` and the unit tests call
+//! these checks.
 
 mod relay;
 
@@ -11,10 +12,10 @@ use crate::http::rule::Matcher;
 use berth_proto::traffic::v1 as wire;
 pub use relay::relay;
 
-/// Bytes of a pattern: controllers let no longer one through.
+/// The maximum length of a pattern in bytes. Controllers reject longer patterns.
 const LONGEST: usize = 128;
 
-/// Any pattern fits any text exactly if its signs can stand for what they cover. Gives whether it does.
+/// Checks that a compiled wildcard pattern agrees with a reference matcher. Returns whether the pattern matches.
 pub fn pattern(pattern: &str, text: &[u8]) -> bool {
     let pattern = &pattern[..pattern.floor_char_boundary(LONGEST)];
     let fits = Patterns::new(&[pattern.to_owned()], &[], Case::Counts).fit(text);
@@ -22,7 +23,7 @@ pub fn pattern(pattern: &str, text: &[u8]) -> bool {
     fits
 }
 
-/// Any frame says who has which address, or nothing.
+/// Checks that any Ethernet frame either parses as an ARP packet with the right addresses or is ignored.
 pub fn neighbour(frame: &[u8]) {
     if let Some(packet) = crate::virtual_ip::arp::parse(frame) {
         assert_eq!(frame[28..32], packet.source.octets(), "{frame:?}");
@@ -30,7 +31,7 @@ pub fn neighbour(frame: &[u8]) {
     }
 }
 
-/// Any rewrite of any request is a request, or refused.
+/// Checks that rewriting any request yields a valid request or an error, and never panics.
 pub fn rewrite(expression: &str, replacement: &str, uri: &str) {
     let rewrites = vec![wire::Rewrite { expression: expression.into(), replacement: replacement.into() }];
     let rule =
@@ -40,7 +41,7 @@ pub fn rewrite(expression: &str, replacement: &str, uri: &str) {
     let _ = Matcher::new(&rule).rewrite(&mut head);
 }
 
-/// Normalising any path twice changes nothing more, and the fast path agrees with every reading.
+/// Checks that path normalisation is idempotent, and that the fast path agrees with every way of interpreting the path.
 pub fn path(text: &[u8]) {
     let given = [b"/", text].concat();
     let once = normalise(&given).path;
@@ -50,7 +51,7 @@ pub fn path(text: &[u8]) {
     assert!(!is_plain(&given) || (is_unchanged && once == given), "{given:?}");
 }
 
-/// Escaping never changes a body and finds the request after it, however the stream is split into reads.
+/// Checks that escaping never changes a body and finds the next request, however the stream is split into reads.
 pub fn request_stream(body: &[u8], read_size: u8) {
     Escaper::default().feed(body);
     let stream = |target: &str| {
@@ -67,7 +68,7 @@ pub fn request_stream(body: &[u8], read_size: u8) {
     assert_eq!(escaped, stream("%3C"));
 }
 
-/// The same, sign by sign: which beginnings of the text the pattern so far covers.
+/// The reference wildcard matcher. For each pattern character, it tracks which prefixes of the text match so far.
 fn is_like(pattern: &[u8], text: &[u8]) -> bool {
     let mut covered = vec![false; text.len() + 1];
     covered[0] = true;

@@ -1,4 +1,4 @@
-//! The proxy: it brings requests to the targets of a table, and tells controllers how those are.
+//! The proxy: it routes requests to the targets in its routing table, and reports their health to the controllers.
 //!
 //! ```text
 //!  controller ⇄ session ─► traffic (the table) ─► listen ─► forward ─► target
@@ -6,8 +6,9 @@
 //!                  └── report ──┴──────────── health, requests ◄─────────┘
 //! ```
 //!
-//! It knows nothing of ECS, and outlives the controllers: the last table is on disk. Each request is routed by the table of its moment, and a
-//! connection stays open through any number of tables. A target that has left counts as gone once no request is under way there.
+//! The proxy is unaware of ECS. It keeps serving while the controllers are down, because the last table is cached on
+//! disk. Each request is routed by the current table, and connections stay open across table changes. A removed target
+//! is reported as draining until it has no requests in flight.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -48,7 +49,7 @@ use threads::Threads;
 use traffic::Traffic;
 use transport::socket_store::Sockets;
 
-/// Runs the proxy until a signal.
+/// Runs the proxy until it receives a shutdown signal.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     if let Some(count) = config.sim_count {
         return simulate::run(config, count).await;
@@ -129,7 +130,7 @@ fn own_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
-/// Written beside and renamed, so that a reader never sees half of it.
+/// Writes the ready file through a temporary file and a rename, so that a reader never sees a partial file.
 fn write_ready_file(path: &Path, ops: &str) -> anyhow::Result<()> {
     let beside = path.with_extension("tmp");
     let content = serde_json::json!({ "ops": ops }).to_string();
@@ -137,7 +138,7 @@ fn write_ready_file(path: &Path, ops: &str) -> anyhow::Result<()> {
     std::fs::rename(&beside, path).with_context(|| format!("write {}", path.display()))
 }
 
-/// What a whole number of milliseconds on the wire means.
+/// Converts a protobuf field in milliseconds to a `Duration`.
 fn millis(given: u32) -> Duration {
     Duration::from_millis(given.into())
 }

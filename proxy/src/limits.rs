@@ -1,125 +1,134 @@
-//! Times and sizes. Source of those with a name of AWS's: ELB user guide, "Quotas" and "Connection idle timeout".
+//! The proxy's timeouts and size limits. Source of the values that AWS also defines: ELB user guide, "Quotas" and
+//! "Connection idle timeout".
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-/// A connection or an answer on which nothing comes for so long is given up, where controllers say nothing else.
+/// The idle timeout of connections and responses, unless the listener configures another.
 pub(crate) const IDLE: Duration = Duration::from_secs(60);
 
-/// What a target has for taking a connection.
+/// The timeout for connecting to a target.
 pub(crate) const CONNECT: Duration = Duration::from_secs(3);
 
-/// The same for one that is reached by name: another one takes it sooner.
+/// The timeout for connecting to a Service Connect target. It is short, because trying another target is faster than
+/// waiting.
 pub(crate) const QUICK_CONNECT: Duration = Duration::from_secs(1);
-/// How long the host of such a target may be unreachable before its connections fail.
+/// How long the host of a Service Connect target may be unreachable before its connections fail.
 pub(crate) const UNREACHABLE: Duration = Duration::from_secs(4);
 
-/// How often a connection with unacknowledged data is checked for that.
+/// The interval at which a socket is polled, for example to detect an unreachable peer while data is unacknowledged.
 pub(crate) const SOCKET_SAMPLE: Duration = Duration::from_millis(250);
 
-/// Header fields of an HTTP/1 message; with more, a request gets 431 and a response becomes 502. hyper reserves 64 bytes for each while it parses.
+/// The maximum number of headers in an HTTP/1 message. With more, a request gets 431 and a response becomes 502. hyper
+/// reserves 64 bytes for each while it parses.
 pub(crate) const HEADERS: usize = 1_000;
 
-/// Header fields of a request that the relay parses; hyper reads one with more.
+/// The maximum number of headers in a request that the relay parses. A request with more is left to hyper.
 pub(crate) const RELAYED_HEADERS: usize = 100;
 
 /// How long the relay waits for the rest of a request before hyper reads it. Many clients write the head and the body separately.
 pub(crate) const GATHER: Duration = Duration::from_millis(10);
 
-/// What the relay reads from a target at a time, and so what it holds for a slow client.
+/// The most that the relay reads from a target at a time, and so the most that it buffers for a slow client.
 pub(crate) const READ_BYTES: usize = 256 << 10;
 
 /// Up to this size, the parts of a response are copied into one write. Source: the size of a TLS record.
 pub(crate) const COPIED_BYTES: usize = 16 << 10;
 
-/// What an HTTP/2 connection collects before it has to write.
+/// The most output that an HTTP/2 connection buffers before it has to write.
 pub(crate) const CORKED_BYTES: usize = 64 << 10;
 
 /// A response whose head is still incomplete at this size becomes 502. Source: hyper's default.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 408 << 10;
 
-/// All chunk extensions of a response, and its trailers; with more, it is cut off. Source: hyper's limits.
+/// The maximum size of a response's chunk extensions, and of its trailers. A response with more is cut off. Source:
+/// hyper's limits.
 pub(crate) const CHUNK_METADATA_BYTES: usize = 16 << 10;
 
-/// How often expired connections to a target are closed. They are never reused in between.
+/// The interval at which expired pooled connections are closed. An expired connection is never reused in the meantime.
 pub(crate) const POOL_SWEEP: Duration = Duration::from_secs(1);
 
-/// The size of a pipe between two sockets, and how many empty pipes a thread keeps.
+/// The size of a pipe that connects two sockets. `SPARE_PIPES` is the number of empty pipes that a thread retains for
+/// reuse.
 pub(crate) const PIPE_BYTES: usize = 512 << 10;
 pub(crate) const SPARE_PIPES: usize = 4;
 
-/// What a connection may have unread, its headers among it.
+/// The size limit of a client connection's read buffer, and so of a request's headers.
 pub(crate) const HEAD_BYTES: usize = 64 << 10;
 
-/// Connections to one target that wait for the next request.
+/// The maximum number of idle connections to one target that each thread pools.
 pub(crate) const IDLE_CONNECTIONS: usize = 256;
 
-/// Attempts for one request, including those that sent nothing. At most two of them reach a target.
+/// The maximum number of attempts for one request, including attempts that sent nothing. At most two of them reach a
+/// target.
 pub(crate) const ATTEMPTS: usize = 8;
 
-/// Addresses in `X-Forwarded-For`; a request that has come a longer way is going in circles.
+/// The maximum number of addresses in `X-Forwarded-For`. A request with more is assumed to be in a loop.
 pub(crate) const HOPS: usize = 30;
 
-/// How long requests get to end when the process does.
+/// How long requests in flight get to finish at shutdown.
 pub(crate) const DRAIN: Duration = Duration::from_secs(5);
 
-/// How long a client that has come and not asked yet has for its request, when the process is to end.
+/// At shutdown, how long a newly connected client gets to send its first request.
 pub(crate) const FIRST_REQUEST: Duration = Duration::from_secs(1);
 
-/// How soon a port that was taken is tried again, at first and later, and how often that is told.
+/// The first retry interval for binding a port that is in use. `BIND_RETRY` is the later interval, and `BIND_TOLD` the
+/// interval between warnings.
 pub(crate) const BIND_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(2);
 pub(crate) const BIND_TOLD: Duration = Duration::from_secs(60);
 
-/// How often the proxy reports its counters, and that it is alive.
+/// The interval at which the proxy reports its counters, which also shows that it is alive.
 pub(crate) const REPORT: Duration = Duration::from_secs(1);
 
-/// How soon after its first check a target that is not healthy yet is looked at again.
+/// The initial interval between health checks of a new target that is not healthy yet.
 pub(crate) const EAGER_CHECK: Duration = Duration::from_secs(1);
 
-/// What a regular expression of a rule may take once it is compiled. Controllers refuse what takes half as much.
+/// The maximum compiled size of a rule's regular expression. Controllers reject expressions above half this size.
 pub(crate) const EXPRESSION_BYTES: usize = 2 << 20;
 
-/// Which tables this proxy understands; see `Report.level`.
+/// The routing table feature level that this proxy supports. See `Report.level`.
 pub(crate) const TABLE_LEVEL: u32 = 7;
 
-/// How long a client may take to agree on TLS.
+/// The timeout for a client's TLS handshake.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// Requests that a client has under way on one connection. Source: ELB user guide, "Connection idle timeout" and "HTTP/2".
+/// The maximum number of concurrent HTTP/2 requests on one connection. Source: ELB user guide, "Connection idle
+/// timeout" and "HTTP/2".
 pub(crate) const STREAMS: u32 = 128;
 
-/// Lines of access logs that wait for a controller; more are lost, and the number is told.
+/// The size of the buffer for undelivered access log lines. Further lines are dropped, and their number is logged.
 pub(crate) const ACCESS_LOG_BYTES: usize = 16 << 20;
-/// What a controller gets of them at a time. It takes twice as much.
+/// The size of a batch of access log lines. A controller accepts twice as much.
 pub(crate) const ACCESS_LOG_BATCH_BYTES: usize = 512 << 10;
 pub(crate) const ACCESS_LOG_BATCH: usize = 5_000;
 
 /// How long the host of a load balancer's HTTP/2 target may be unreachable before its connections fail.
 pub(crate) const UNREACHABLE_HTTP2: Duration = Duration::from_secs(20);
 
-/// What an HTTP/2 target may send ahead of the client, per stream.
+/// The HTTP/2 flow control window of each stream: how much a target may send before the client has read it.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// How long a connection that hyper serves is idle until it returns to the relay, which frees its buffers.
+/// How long a connection that hyper serves must be idle before it returns to the relay, which frees its buffers.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
-/// Clients that are connected at a time; one more is turned away. An idle one takes under 2 KB without TLS, or 22 KB until it is [`QUIET`] if
-/// hyper serves it. A request takes a small multiple of [`HEAD_BYTES`] at most.
+/// The maximum number of concurrent client connections. Further clients are rejected. An idle connection uses under 2
+/// KB without TLS, or 22 KB while hyper serves it, until it has been idle for [`QUIET`]. A request uses at most a small
+/// multiple of [`HEAD_BYTES`].
 const CLIENTS: usize = 50_000;
 
-/// Clients whose datagrams go to a target, each over a socket of its own.
+/// The maximum number of UDP flows. Each flow connects one client to a target over a separate socket.
 pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("it is not 0");
 
-/// How long a client of datagrams and its target may be silent before it gets another one. Source: ELB user guide, "Listeners for your Network
-/// Load Balancers".
+/// The idle timeout of a UDP flow, after which its client may be assigned another target. Source: ELB user guide,
+/// "Listeners for your Network Load Balancers".
 pub(crate) const SILENT_FLOW: Duration = Duration::from_secs(120);
 
-/// How long a target that leaves may be silent before it is let go of.
+/// The idle timeout of a UDP flow whose target is draining. It lets the last responses through.
 pub(crate) const LAST_ANSWER: Duration = Duration::from_secs(1);
 
-/// [`CLIENTS`], or as many as fit into this limit of open files. Each needs two sockets; a third of the limit is left for pipes, pooled
-/// connections, health checks and UDP.
+/// Returns the client connection limit: [`CLIENTS`], or fewer if the limit of open files requires it. Each client needs
+/// two sockets, and a third of the limit is left for pipes, pooled connections, health checks and UDP.
 pub(crate) fn clients(open_files: Option<u64>) -> usize {
     open_files.and_then(|limit| usize::try_from(limit / 3).ok()).map_or(CLIENTS, |fit| fit.min(CLIENTS))
 }

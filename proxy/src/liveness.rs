@@ -1,4 +1,4 @@
-//! Shows systemd and the agent of this host that the proxy is not hung.
+//! Liveness checks that show systemd and this host's agent that the proxy is not hung.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,8 @@ use berth_process::watchdog::Watchdog;
 
 use crate::traffic::Traffic;
 
-/// Responds to both for as long as the routes can be read and every client thread runs.
+/// Starts the watchdog and the responder for the agent's liveness checks. Both succeed while the routing table can be
+/// read and every client thread is running.
 pub(crate) fn start(traffic: &Traffic, deployment: String, region: Option<String>, shutdown: &Shutdown) {
     let (traffic, token) = (traffic.clone(), shutdown.token().clone());
     let probe = move || {

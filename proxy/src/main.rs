@@ -1,4 +1,4 @@
-//! `berth-proxy`: arguments, telemetry, and then [`berth_proxy::run`].
+//! The `berth-proxy` binary: parses the arguments, sets up telemetry and calls [`berth_proxy::run`].
 #![forbid(unsafe_code)]
 
 use anyhow::Context as _;
@@ -9,7 +9,7 @@ use clap::Parser as _;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// Clients have threads of their own.
+// One worker thread is enough, because client connections are served on separate threads.
 #[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
     let config = Config::parse();

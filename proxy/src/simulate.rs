@@ -27,13 +27,13 @@ use crate::{control, limits, own_name, write_ready_file};
 
 /// A target group whose updates all simulated proxies count, so that a benchmark can time them.
 struct WatchedGroup {
-    /// The part of its ARN that has its name.
+    /// The part of the watched group's ARN that contains its name.
     resource: Option<String>,
     hosts: Family<[(&'static str, usize); 1], Gauge>,
     changed_at_ms: Gauge,
 }
 
-/// Runs that many simulated proxies until a signal.
+/// Runs `count` simulated proxies until a shutdown signal arrives.
 pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
@@ -55,7 +55,7 @@ pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
     let name = if config.host_name.is_empty() { own_name() } else { config.host_name };
     let threads = Threads::start().context("start the threads")?;
     for number in 0..count {
-        // As `berth-agent --sim-count` names its instances.
+        // Matches the names that `berth-agent --sim-count` gives its instances.
         let host_name = if count > 1 { format!("{name}-{number}") } else { name.clone() };
         let (controllers, token) = (config.controllers.clone(), shutdown.token().clone());
         let _thread = threads.next();
@@ -90,7 +90,7 @@ impl WatchedGroup {
         Arc::new(watched)
     }
 
-    /// Counts for one more proxy.
+    /// Returns the callback that records one simulated proxy's updates of the watched group.
     fn observer(self: &Arc<Self>) -> Observer {
         let (watched, known) = (Arc::clone(self), Mutex::new(None));
         Box::new(move |group: &TargetGroup| {

@@ -1,4 +1,4 @@
-//! The proxy between real clients and real targets, on loopback.
+//! Tests of the proxy with real clients and targets, on loopback.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -32,15 +32,16 @@ mod udp;
 const PATIENCE: Duration = Duration::from_secs(10);
 const GROUP: &str = "group";
 
-/// A server that answers each request by what it is told, and counts those that reached it whole.
+/// A test target that responds according to a [`Behaviour`], and counts the complete requests that it receives.
 struct Server {
     address: SocketAddr,
     requests: Arc<AtomicUsize>,
-    /// Connections that it has closed.
+    /// The number of connections that the server has closed.
     closed: Arc<AtomicUsize>,
 }
 
-/// What a server does with a request: the answer, and whether the connection stays open. No answer: it hangs up.
+/// Maps a request to the test server's response and whether the connection stays open. `None` closes the connection
+/// without a response.
 type Behaviour = fn(&str) -> Option<(String, bool)>;
 
 // === impl Server ===
@@ -50,7 +51,7 @@ impl Server {
         Self::raw(move |stream, requests| serve(stream, behaviour, requests))
     }
 
-    /// A server that runs a function for each connection.
+    /// Starts a test server that runs `serve` for each connection.
     fn raw(serve: impl Fn(TcpStream, &AtomicUsize) + Copy + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let server = Self {
@@ -90,7 +91,7 @@ fn serve(mut stream: TcpStream, behaviour: Behaviour, requests: &AtomicUsize) {
     }
 }
 
-/// A message up to the end of its body, by its `content-length`.
+/// Reads one HTTP message, including a body of the size in its `content-length`.
 fn read(stream: &mut TcpStream) -> Option<String> {
     let (mut text, mut byte) = (Vec::new(), [0]);
     while !text.ends_with(b"\r\n\r\n") {
@@ -111,7 +112,7 @@ fn ok(body: &str) -> Option<(String, bool)> {
     Some((format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()), true))
 }
 
-/// A table with one port, and these targets behind it.
+/// Builds a routing table with one listener on `port` that forwards to these targets.
 fn table(port: u16, targets: &[&Server]) -> wire::Table {
     let check = wire::HealthCheck {
         path: "/health".to_owned(),
@@ -133,12 +134,12 @@ fn table(port: u16, targets: &[&Server]) -> wire::Table {
     wire::Table { listeners: vec![listener], target_groups: vec![group], ..wire::Table::default() }
 }
 
-/// Serves these targets on a free port, once all are healthy.
+/// Starts a proxy for these targets on a free port, and waits until all are healthy.
 async fn start(targets: &[&Server]) -> (Traffic, u16, Shutdown) {
     start_with(|port| table(port, targets)).await
 }
 
-/// The same with another table.
+/// Starts a proxy with the given table on a free port, and waits until all its targets are healthy.
 async fn start_with(table: impl Fn(u16) -> wire::Table) -> (Traffic, u16, Shutdown) {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
     let shutdown = Shutdown::new();
@@ -160,7 +161,7 @@ async fn until(holds: impl Fn() -> bool) {
     }
 }
 
-/// One request after the other on one connection, and the answers.
+/// Sends the requests one after another on one connection, and returns the responses.
 async fn ask(port: u16, requests: &'static [&'static str]) -> Vec<String> {
     let asking = move || {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
@@ -186,7 +187,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// A table whose target gets no health checks, as with Service Connect.
+/// Builds a routing table whose target gets no health checks, as with Service Connect.
 fn unchecked(port: u16, server: &Server) -> wire::Table {
     let mut table = table(port, &[server]);
     table.target_groups[0].health_check = None;
@@ -210,15 +211,15 @@ async fn requests_take_turns_and_tell_where_they_came_from() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_its_target_closed_costs_no_request() {
-    // It says nothing of closing, as one that restarts.
+    // The server closes each connection without announcing it, like a target that restarts.
     let server = Server::start(|_| ok("once").map(|(answer, _)| (answer, false)));
-    // The connections of health checks would count as closed too.
+    // Health checks are off, because their connections would also count as closed.
     let (_traffic, port, shutdown) = start_with(|port| unchecked(port, &server)).await;
     for request in [&[GET], &[POST], &[GET], &[POST], &[POST]] {
         let closed = server.closed.load(Ordering::SeqCst);
         let answers = ask(port, request).await;
         assert!(answers[0].ends_with("once"), "{answers:?}");
-        // A request that comes before that may have been carried out.
+        // Wait for the close. A request sent before it might have been processed, so the proxy could not retry it.
         until(|| server.closed.load(Ordering::SeqCst) > closed).await;
     }
     shutdown.drain(PATIENCE).await.expect("nothing is left");
@@ -241,7 +242,7 @@ async fn a_question_is_asked_of_another_target_when_the_first_is_lost_over_it() 
     let (traffic, port, shutdown) = start(&[&lost, &well]).await;
     let answers = ask(port, &[GET, GET, GET, GET]).await;
     assert!(answers.iter().all(|answer| answer.ends_with("well")), "{answers:?}");
-    // What ends two of them is not sent to a third.
+    // A request that two targets drop is not retried again.
     traffic.serve(&table(port, &[&lost, &also]));
     let answers = ask(port, &[GET]).await;
     assert!(answers[0].starts_with("HTTP/1.1 502"), "{answers:?}");
@@ -281,7 +282,7 @@ async fn a_client_that_has_only_just_come_is_answered_although_the_proxy_ends() 
     let server = Server::start(|_| ok("welcome"));
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    // Connections are taken in their order, so the one before is.
+    // Connections are accepted in order, so this response proves that `stream` has been accepted.
     ask(port, &[GET]).await;
     shutdown.trigger();
     let asking = move || {
@@ -318,7 +319,7 @@ async fn an_upgraded_connection_outlives_tables() {
     assert!(head.starts_with("HTTP/1.1 101"), "{head}");
     traffic.serve(&table(port, &[]));
     assert_eq!(traffic.report().first().map(wire::TargetReport::health), Some(TargetHealth::Draining));
-    // What the server reads of it looks like another request.
+    // The test server only parses HTTP, so the tunnelled data is formatted as another request.
     stream.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("sent");
     let heard = tokio::task::spawn_blocking(move || read(&mut stream)).await.expect("no panic");
     assert!(heard.expect("still open").starts_with("HTTP/1.1 200"));
@@ -342,7 +343,7 @@ async fn an_answer_that_comes_before_the_upload_is_whole_is_heard() {
                     b"HTTP/1.1 413 Payload Too Large\r\nContent-Length: 3\r\n\r\nbig"
                 };
                 let _ = stream.write_all(answer);
-                // It reads no more, and stays for a while.
+                // The server stops reading, but keeps the connection open for a while.
                 std::thread::park_timeout(PATIENCE);
             });
         }

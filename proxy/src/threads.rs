@@ -1,5 +1,5 @@
-//! The threads that serve clients. A client stays with one of them, and so do the connections to targets that its requests use: no request waits
-//! for another thread to wake up.
+//! The threads that serve clients. A client connection and the target connections that its requests use all stay on one
+//! thread, so no request waits for another thread to wake up.
 
 use std::cell::Cell;
 use std::io;
@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::{Builder, EnterGuard, Handle};
 
-/// Threads that have connections of their own; more share them.
+/// The number of per-thread slots in a target's connection pool. With more threads than this, threads share slots.
 pub(crate) const PLACES: usize = 16;
 
-/// See the module.
+/// The threads that serve clients, each with its own single-threaded runtime.
 #[derive(Debug, Default)]
 pub struct Threads {
     handles: Vec<Handle>,
@@ -21,7 +21,7 @@ thread_local! {
     static PLACE: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Which of its connections a thread finds with a target.
+/// Returns the current thread's slot in a target's connection pool.
 pub(crate) fn place() -> usize {
     PLACE.get()
 }
@@ -29,7 +29,7 @@ pub(crate) fn place() -> usize {
 // === impl Threads ===
 
 impl Threads {
-    /// One for each core. They last as long as the process.
+    /// Starts one thread per core. The threads run until the process exits.
     pub fn start() -> io::Result<Self> {
         let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let start = |number: usize| {
@@ -52,7 +52,8 @@ impl Threads {
         }
     }
 
-    /// Makes the next one that on which is spawned, for as long as the guard is there. Without any, it is spawned where it is asked for.
+    /// Enters the runtime of the next thread, round robin: tasks are spawned there while the guard lives. Returns
+    /// `None` if there are no threads, so tasks stay on the caller's runtime.
     pub(crate) fn next(&self) -> Option<EnterGuard<'_>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let handle = self.handles.get(turn % self.handles.len().max(1));

@@ -1,4 +1,4 @@
-//! What is served: the table as it is now, and the targets that left it and still have requests.
+//! The proxy's serving state: the current routing table, and the removed targets that still have requests in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::virtual_ip::conflict::Assignment;
 
 mod apply;
 
-/// Cheap to clone; all clones serve the same.
+/// A handle to the proxy's routes, listeners and connections. Clones are cheap and share the state.
 #[derive(Clone, Debug)]
 pub struct Traffic(Arc<Inner>);
 
-/// The room of one client, until it is dropped.
+/// A permit for one client connection. It counts towards the connection limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Seat(Traffic);
 
@@ -44,12 +44,12 @@ struct Inner {
     flows: Flows,
     passage: Passage,
     access_logs: Lines,
-    /// Addresses that the host is to have.
+    /// The virtual IPs that this host should hold.
     addresses: watch::Sender<Assignment>,
-    /// Whether a controller says so now, or did once.
+    /// Whether a controller session is supplying the routing table. If false, the table may be stale.
     is_told: AtomicBool,
     news: Arc<News>,
-    /// Whether it opens no sockets.
+    /// Whether this is a simulated proxy for benchmarks, which opens no sockets.
     is_simulated: bool,
     entropy: Entropy,
     clock: Clock,
@@ -61,12 +61,13 @@ struct Inner {
 // === impl Traffic ===
 
 impl Traffic {
-    /// Serves nothing yet, and nothing any more once `shutdown` is cancelled.
+    /// Creates the state with an empty routing table. Serving stops when `shutdown` is cancelled.
     pub fn new(shutdown: Shutdown, threads: Threads, sockets: Sockets) -> Self {
         Self::with(shutdown, threads, sockets, false)
     }
 
-    /// For benchmarks of the control plane: it listens nowhere, and its health checks pass without a connection.
+    /// Creates a simulated proxy for control plane benchmarks: it opens no listeners, and its health checks pass
+    /// without a connection.
     pub(crate) fn simulated(shutdown: Shutdown) -> Self {
         Self::with(shutdown, Threads::default(), Sockets::default(), true)
     }
@@ -93,12 +94,13 @@ impl Traffic {
         }))
     }
 
-    /// The targets that this proxy checks, and then those that have left the table and still have requests.
+    /// Returns reports for the targets that this proxy health-checks, followed by removed targets that still have
+    /// requests in flight.
     pub(crate) fn report(&self) -> Vec<wire::TargetReport> {
         self.report_some(None)
     }
 
-    /// The same for one group.
+    /// Like [`Self::report`], but only for the target group `arn`.
     pub(crate) fn report_group(&self, arn: &str) -> Vec<wire::TargetReport> {
         self.report_some(Some(arn))
     }
@@ -116,17 +118,17 @@ impl Traffic {
         checked.chain(draining).map(|target| target.report()).collect()
     }
 
-    /// How much every target group was asked for.
+    /// Returns the request statistics of each target group.
     pub(crate) fn report_groups(&self) -> Vec<wire::TargetGroupReport> {
         self.routes().groups.iter().map(|(arn, group)| group.tally.report(arn)).collect()
     }
 
-    /// What every load balancer had to answer itself.
+    /// Returns, for each load balancer, the counts of responses that the proxy generated itself.
     pub(crate) fn report_balancers(&self) -> Vec<wire::LoadBalancerReport> {
         self.routes().faults.iter().map(|(arn, faults)| faults.report(arn)).collect()
     }
 
-    /// Room for one more client; nothing when there are as many as there may be.
+    /// Reserves a slot for one more client connection. Returns `None` at the connection limit.
     pub(crate) fn seat(&self) -> Option<Seat> {
         let seated = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let seat = Seat(self.clone());
@@ -150,7 +152,7 @@ impl Traffic {
         self.0.clients.load(Ordering::Relaxed) == 0
     }
 
-    /// Notes whether a controller says what to serve.
+    /// Records whether a controller session is supplying the routing table.
     pub(crate) fn set_told(&self, is_told: bool) {
         self.0.is_told.store(is_told, Ordering::Relaxed);
     }
@@ -159,7 +161,7 @@ impl Traffic {
         self.0.is_told.load(Ordering::Relaxed)
     }
 
-    /// Addresses that the host is to have, now and later.
+    /// Subscribes to the virtual IPs that this host should hold.
     pub(crate) fn addresses(&self) -> watch::Receiver<Assignment> {
         self.0.addresses.subscribe()
     }
@@ -168,7 +170,7 @@ impl Traffic {
         Arc::clone(&self.0.routes.read())
     }
 
-    /// Where connections are at home, those of clients and those to targets.
+    /// Returns the shutdown scope that owns the connections of clients and to targets.
     pub(crate) fn scope(&self) -> &Shutdown {
         &self.0.shutdown
     }
@@ -201,7 +203,7 @@ impl Traffic {
         &self.0.clock
     }
 
-    /// Takes the sockets that are wanted, and lets go of the others.
+    /// Starts listening on the `wanted` addresses, and closes all other listeners.
     fn listen(&self, wanted: &BTreeSet<Place>) {
         self.0.sockets.retain(|at| wanted.contains(&(at, false)));
         let mut places = self.0.places.lock();

@@ -15,28 +15,29 @@ use crate::balancing::target::Target;
 /// Client addresses are hashed into this many slots, and each slot belongs to one target.
 const SLOTS: u64 = 16_384;
 
-/// All targets of a group.
+/// All targets of a target group.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     pub(super) all: Arc<[Arc<Target>]>,
-    /// The addresses in this proxy's zone.
+    /// The addresses of the targets in this proxy's availability zone.
     near: BTreeSet<SocketAddr>,
     by_cookie: HashMap<Box<[u8]>, Arc<Target>>,
 }
 
-/// See the module.
+/// The precomputed lists of a group's targets that may receive requests.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     pub(super) members: Arc<Members>,
     pub(super) healthy: Vec<Arc<Target>>,
-    /// Healthy, and in this proxy's zone.
+    /// The healthy targets in this proxy's availability zone.
     pub(super) near: Vec<Arc<Target>>,
-    /// Healthy, and past their slow start. Empty without slow start.
+    /// The healthy targets that have finished slow start. Empty if slow start is disabled.
     pub(super) warm: Vec<Arc<Target>>,
-    /// The number of health changes that the lists include.
+    /// The group's count of health changes when the lists were built.
     version: u64,
     expires: Option<Instant>,
-    /// One more than the index in `healthy` of each slot's target; 0 until a client of the slot has connected.
+    /// For each hash slot, its target's index in `healthy` plus one. 0 until a client that hashes to the slot has
+    /// connected.
     slots: OnceLock<Box<[AtomicU32]>>,
 }
 
@@ -57,7 +58,8 @@ impl Members {
 // === impl Candidates ===
 
 impl Candidates {
-    /// `version` must have been read before this call, so that a concurrent change is not lost.
+    /// Builds the candidate lists. `version` must have been read before this call, so that a concurrent health change
+    /// is not lost.
     pub(super) fn new(members: Arc<Members>, version: u64, slow_start: Duration) -> Self {
         let (mut made, now) = (Self { version, ..Self::default() }, Instant::now());
         let mut ends = Vec::new();
@@ -84,8 +86,9 @@ impl Candidates {
         self.version == version && self.expires.is_none_or(|at| Instant::now() < at)
     }
 
-    /// The target of a client's address, by rendezvous hashing of its slot. All proxies choose the same one, and it changes only when that
-    /// target leaves or a new target wins the slot. Only a retry and a slot's first client look at every target.
+    /// Returns the target for a client address, by rendezvous hashing of the address's slot. All proxies choose the
+    /// same target, and the choice changes only when that target is removed or a new target wins the slot. Only a retry
+    /// and a slot's first client scan all targets.
     pub(super) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
         let slot = mix(number(client)) % SLOTS;
         let winner = || {

@@ -1,4 +1,5 @@
-//! What is counted of requests and their answers, since the proxy began. Whoever wants to know what was in a minute asks twice.
+//! Request and response counters. They are cumulative since the proxy started, so a rate is the difference between two
+//! readings.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,18 +10,18 @@ use berth_proto::traffic::v1 as wire;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
-/// Of a target group.
+/// The request counters of a target group.
 #[derive(Debug)]
 pub(crate) struct Tally {
     requests: AtomicU64,
-    /// By the first digit of the status, less one.
+    /// Target responses by status class. Index 0 is 1xx.
     answers: [AtomicU64; 5],
     unreachable: AtomicU64,
     latencies: [AtomicU64; BUCKETS],
     latency_us: AtomicU64,
 }
 
-/// Of a load balancer: the requests that it had to answer itself, by the status that they got.
+/// The number of error responses that the proxy generated for a load balancer, by HTTP status.
 #[derive(Debug, Default)]
 pub(crate) struct Faults(Mutex<BTreeMap<u32, u64>>);
 
@@ -30,7 +31,7 @@ pub(crate) struct ListenerCounters {
     pub(crate) accepted: Counter,
     pub(crate) rejected: Counter,
     pub(crate) tls_errors: Counter,
-    /// By status class, from 1xx. Statuses above 599 count as 5xx.
+    /// Responses by status class, starting with 1xx. Statuses above 599 count as 5xx.
     pub(crate) responses: [Counter; 5],
     /// The proxy's own error responses, by reason.
     pub(crate) errors: Mutex<BTreeMap<&'static str, u64>>,
@@ -63,7 +64,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// The group is to get a request, whoever of it will.
+    /// Counts a request that is routed to the group.
     pub(crate) fn asked(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
@@ -72,7 +73,7 @@ impl Tally {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Whether nothing was counted since a report.
+    /// Returns whether the counters still equal those in `report`.
     pub(crate) fn is_at(&self, report: &wire::TargetGroupReport) -> bool {
         let count = |counted: &AtomicU64| counted.load(Ordering::Relaxed);
         let totals = [&self.requests, &self.unreachable, &self.latency_us].map(count);
@@ -80,7 +81,7 @@ impl Tally {
             && self.answers.iter().map(count).eq(report.answers.iter().copied())
     }
 
-    /// A target began to answer after this time.
+    /// Counts a target's response, whose headers arrived `after` the request was sent.
     pub(crate) fn answered(&self, status: u16, after: Duration) {
         if let Some(answers) = usize::from(status / 100).checked_sub(1).and_then(|at| self.answers.get(at)) {
             answers.fetch_add(1, Ordering::Relaxed);
@@ -90,7 +91,7 @@ impl Tally {
         self.latency_us.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// A target took no connection.
+    /// Counts a failed connection to a target.
     pub(crate) fn unreachable(&self) {
         self.unreachable.fetch_add(1, Ordering::Relaxed);
     }

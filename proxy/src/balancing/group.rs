@@ -15,39 +15,41 @@ use crate::balancing::counters::Tally;
 use crate::balancing::signal::Signal;
 use crate::balancing::target::Target;
 
-/// The targets between which requests are divided.
+/// A target group: the targets across which requests are balanced.
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// What brings a client back to this group.
+    /// The value of the stickiness cookie that routes a client back to this group.
     pub(crate) cookie: String,
     pub(crate) stickiness: Option<wire::Stickiness>,
     pub(crate) protocol: wire::Protocol,
-    /// Whether connections begin with the address of their client.
+    /// Whether connections to targets start with a PROXY protocol header that carries the client's address.
     pub(crate) tells_client: bool,
     algorithm: Algorithm,
     slow_start: Duration,
-    /// With fewer healthy targets than this, and than so many of a hundred, all get requests.
+    /// The minimum count and the minimum percentage of healthy targets. Below either, all targets receive requests
+    /// (fail open).
     least: (usize, usize),
     turn: AtomicUsize,
-    /// What became of its requests.
+    /// The group's request and response counters.
     pub(crate) tally: Arc<Tally>,
-    /// Shared with its targets.
+    /// The change notifier that the group shares with its targets.
     pub(crate) signal: Arc<Signal>,
     candidates: RwLock<Candidates>,
-    /// The message that its targets came from.
+    /// The configuration message that the current targets were built from.
     told: Mutex<Arc<wire::TargetGroup>>,
 }
 
-/// A near target has so many more requests under way than others before those are asked.
+/// A target in the proxy's zone is preferred until it has this many more requests in flight than a target in any zone.
 const FULL: usize = 16;
 
-/// Up to this many targets are all compared for the fewest requests. Of more, two are ("the power of two choices").
+/// Least-outstanding-requests compares all targets in groups up to this size. In larger groups it compares two ("the
+/// power of two choices").
 const COMPARED: usize = 8;
 
 // === impl Group ===
 
 impl Group {
-    /// A group without targets. It continues the turn and the counters of `before`.
+    /// Creates a group without targets. It inherits the round-robin position and the counters of `before`.
     pub(crate) fn new(
         told: &wire::TargetGroup,
         cookie: String,
@@ -79,13 +81,14 @@ impl Group {
         Arc::clone(&self.told.lock())
     }
 
-    /// Whether a message describes it as it is.
+    /// Returns whether `told` equals the group's current configuration.
     pub(crate) fn is(&self, told: &Arc<wire::TargetGroup>) -> bool {
         let own = self.told();
         Arc::ptr_eq(&own, told) || own == *told
     }
 
-    /// Whether a message differs at most in what [`Self::set_targets`] and the targets take from it.
+    /// Returns whether `told` has the group's balancing settings, so that it can be applied by updating only the
+    /// targets ([`Self::set_targets`]).
     pub(crate) fn has_settings_of(&self, told: &wire::TargetGroup) -> bool {
         let own = self.told();
         let numbers = |it: &wire::TargetGroup| {
@@ -101,7 +104,7 @@ impl Group {
         numbers(&own) == numbers(told) && own.stickiness == told.stickiness
     }
 
-    /// Replaces the targets. `zone` is this proxy's.
+    /// Replaces the targets. `zone` is this proxy's availability zone.
     pub(crate) fn set_targets(&self, targets: Vec<Arc<Target>>, told: Arc<wire::TargetGroup>, zone: &str) {
         let near = told.zones.iter().filter(|(_, of)| !zone.is_empty() && *of == zone);
         let near = near.filter_map(|(address, _)| address.parse().ok()).collect();
@@ -111,10 +114,10 @@ impl Group {
         *self.told.lock() = told;
     }
 
-    /// The target for the next request, other than those that were tried. If too few are healthy, all are used: one that only seems
-    /// unhealthy still serves some requests.
+    /// Chooses the target for the next request, excluding the addresses in `but`. If too few targets are healthy, it
+    /// chooses among all of them, because a target that only appears unhealthy can still serve some requests.
     pub(crate) fn next(&self, but: &[SocketAddr], entropy: &Entropy) -> Option<Arc<Target>> {
-        // A retry is the same request.
+        // A retry does not count as a new request.
         if but.is_empty() {
             self.tally.asked();
         }
@@ -128,12 +131,12 @@ impl Group {
         is_enough.then(preferred).flatten().or_else(|| self.choose(all, &[], &draw)).cloned()
     }
 
-    /// The target that a stickiness cookie stands for, if it is healthy.
+    /// Returns the target that a stickiness cookie identifies, if that target is healthy.
     pub(crate) fn with_cookie(&self, cookie: &[u8]) -> Option<Arc<Target>> {
         self.candidates.read().members.with_cookie(cookie).filter(|target| target.is_well()).cloned()
     }
 
-    /// The target of a client's address: the same one as long as it is registered and healthy.
+    /// Returns the target for a client address. The choice stays the same while that target is registered and healthy.
     pub(crate) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<Arc<Target>> {
         self.candidates().of_client(client, but).cloned()
     }
@@ -171,7 +174,8 @@ impl Group {
         }
     }
 
-    /// Whether a target takes its turn: a new one does so the more often the longer it has been healthy.
+    /// Decides whether a target accepts its round-robin turn. During slow start, the probability grows with the time
+    /// that the target has been healthy.
     fn takes(&self, target: &Target, entropy: &Entropy) -> bool {
         let healthy_for = target.healthy_since().map(|since| since.elapsed()).unwrap_or_default();
         let share = healthy_for.as_millis() * 1_000 / self.slow_start.as_millis().max(1);
@@ -179,10 +183,10 @@ impl Group {
     }
 }
 
-/// The inputs of one choice.
+/// The inputs for choosing one target.
 struct Draw<'a> {
     turn: usize,
-    /// Targets that this request has tried.
+    /// The targets that this request has already tried.
     but: &'a [SocketAddr],
     entropy: &'a Entropy,
 }
@@ -190,7 +194,7 @@ struct Draw<'a> {
 // === impl Draw ===
 
 impl Draw<'_> {
-    /// The first target from this position on that was not tried.
+    /// Returns the first untried target at or after `position`, wrapping around.
     fn at<'t>(&self, targets: &'t [Arc<Target>], position: usize) -> Option<&'t Arc<Target>> {
         let (before, after) = targets.split_at(position.checked_rem(targets.len())?);
         after.iter().chain(before).find(|target| !self.but.contains(&target.address))
@@ -200,7 +204,7 @@ impl Draw<'_> {
         self.at(targets, self.entropy.below(targets.len() as u64) as usize)
     }
 
-    /// Targets with equally few requests take turns.
+    /// Returns a target with the fewest requests in flight. Ties are broken round-robin.
     fn least_busy<'t>(&self, targets: &'t [Arc<Target>]) -> Option<&'t Arc<Target>> {
         if targets.len() > COMPARED {
             let two = [self.at(targets, self.turn)?, self.random(targets)?];
@@ -212,7 +216,7 @@ impl Draw<'_> {
         alike().nth(self.turn % alike().count().max(1)).or_else(|| self.at(targets, self.turn))
     }
 
-    /// A target in this proxy's zone, unless it is much busier than one in any zone.
+    /// Returns a target in this proxy's zone, unless it is much busier than the least busy target of any zone.
     fn nearest<'t>(&self, candidates: &'t Candidates) -> Option<&'t Arc<Target>> {
         let near = self.least_busy(&candidates.near)?;
         let is_free = |other: &Arc<Target>| near.requests() <= other.requests() + FULL;

@@ -1,4 +1,5 @@
-//! A table, ready to be looked at. Only the targets of its groups change. Unchanged listeners are taken over from the one before.
+//! The routing table, compiled for lookups. It is immutable except for the targets of its groups. Unchanged listeners
+//! are reused from the previous table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -18,82 +19,84 @@ use crate::http::rule::{Action, Forward, Matcher, Rule, select};
 use crate::limits;
 use crate::tls::server::Secure;
 
-/// See the module.
+/// A routing table, compiled for lookups.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// By where they listen; at no address in particular: at all that are nobody else's.
+    /// The TCP listeners, by socket address. A listener on 0.0.0.0 serves every address that is not in `owned` and has
+    /// no listener on that port.
     listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
-    /// Those for datagrams.
+    /// The UDP listeners, by socket address.
     datagrams: BTreeMap<SocketAddrV4, Arc<Listener>>,
-    /// Addresses that are one load balancer's.
+    /// The virtual IPs. Each belongs to one load balancer.
     owned: BTreeSet<Ipv4Addr>,
     pub(crate) groups: BTreeMap<String, Arc<Group>>,
-    /// By load balancer.
+    /// The error counters, by load balancer ARN.
     pub(crate) faults: BTreeMap<String, Arc<Faults>>,
-    /// What is answered to who issues certificates, by the token that is asked for.
+    /// The responses to ACME HTTP-01 challenges, by challenge token.
     pub(crate) proofs: BTreeMap<String, String>,
-    /// By who publishes them.
+    /// The JWT key sets, by the URL that publishes them.
     key_sets: BTreeMap<String, Arc<KeySet>>,
-    /// This proxy's.
+    /// This proxy's availability zone.
     pub(crate) zone: String,
     pub(crate) cookie_key: Vec<u8>,
 }
 
-/// A table whose entries are shared with their previous versions.
+/// The parts of a routing table. Listeners and groups are reference-counted, so unchanged ones are shared between
+/// versions.
 #[derive(Debug)]
 pub(crate) struct Parts<'a> {
-    /// Its listeners, groups and certificates are ignored.
+    /// The table-wide settings. The listeners, groups and certificates in this message are ignored.
     pub(crate) settings: &'a wire::Table,
     pub(crate) listeners: Vec<Arc<wire::Listener>>,
     pub(crate) groups: Vec<Arc<wire::TargetGroup>>,
     pub(crate) certificates: Vec<wire::Certificate>,
 }
 
-/// What a listener was made of.
+/// The inputs that a listener was built from, stored so that an unchanged listener can be reused.
 #[derive(Debug, Default)]
 struct Origin {
     told: Arc<wire::Listener>,
-    /// The groups that it names. One that was not in the table is `None`.
+    /// The target groups that the listener refers to. `None` marks a group that was not in the table.
     groups: BTreeMap<String, Option<Arc<Group>>>,
-    /// By their encoded conditions.
+    /// The compiled matchers of the rules, keyed by their encoded conditions.
     matchers: BTreeMap<Vec<u8>, Arc<Matcher>>,
 }
 
-/// A socket that is wanted, and whether it is one for datagrams.
+/// A socket address to listen on, and whether the socket is UDP.
 pub(crate) type Place = (SocketAddrV4, bool);
 
-/// A port: who may connect, and what is done with their requests.
+/// A listener: which clients may connect to a port, and how their requests are routed.
 #[derive(Debug)]
 pub(crate) struct Listener {
     rules: Vec<Rule>,
     pub(crate) http: wire::HttpSettings,
-    /// Nothing where everybody may connect.
+    /// The client networks that may connect. `None` allows all clients.
     sources: Option<Vec<Block>>,
-    /// These may not.
+    /// The client networks that may not connect.
     barred: Vec<Block>,
     is_internal: bool,
     pub(crate) is_secure: bool,
-    /// Nothing where the clients come in the clear, and where no certificate can be used.
+    /// `None` for a plaintext listener, and for a TLS listener that has no usable certificate.
     pub(crate) tls: Option<Arc<Secure>>,
-    /// How long a connection may be silent that is passed on as it is; nothing where HTTP is spoken.
+    /// The idle timeout of a listener that forwards connections without parsing them. `None` for an HTTP listener.
     pub(crate) stream: Option<Duration>,
-    /// The load balancer in whose access log requests are.
+    /// The ARN of the load balancer whose access log records the requests. `None` disables access logging.
     pub(crate) access_log: Option<Arc<str>>,
-    /// Requests that no target answered.
+    /// Counts the error responses that the proxy generated itself.
     pub(crate) faults: Arc<Faults>,
-    /// Other proxies come here.
+    /// Whether the listener accepts mTLS tunnels from other proxies.
     pub(crate) is_passage: bool,
     pub(crate) is_service_connect: bool,
-    /// The ARN of its load balancer; empty for Service Connect.
+    /// The ARN of the listener's load balancer. Empty for Service Connect.
     pub(crate) load_balancer: String,
     pub(crate) counters: Arc<ListenerCounters>,
     origin: Origin,
 }
 
-/// Addresses that carriers and overlays use inside. Source: RFC 6598.
+/// The shared address space, which carrier-grade NAT and overlay networks use internally. Source: RFC 6598.
 const SHARED: Block = Block::new(Ipv4Addr::new(100, 64, 0, 0), 10);
 
-/// All addresses.
+/// Returns the wildcard socket address for a port.
 const fn anywhere(port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port)
 }
@@ -123,7 +126,7 @@ impl<'a> Parts<'a> {
 // === impl Routes ===
 
 impl Routes {
-    /// What a table says, once its groups are there.
+    /// Builds the routes from a table and its target groups, reusing unchanged parts of `before`.
     pub(crate) fn new(parts: &Parts<'_>, groups: BTreeMap<String, Arc<Group>>, before: &Self) -> Self {
         let table = parts.settings;
         let (zone, cookie_key) = (table.zone.clone(), table.cookie_key.clone());
@@ -146,27 +149,27 @@ impl Routes {
         routes
     }
 
-    /// The answer to who issues certificates and asks whose a host is. Source: RFC 8555, section 8.3.
+    /// Returns the response to an ACME HTTP-01 challenge, if `path` names a known token. Source: RFC 8555, section 8.3.
     pub(crate) fn proof(&self, path: &str) -> Option<&str> {
         self.proofs.get(path.strip_prefix("/.well-known/acme-challenge/")?).map(String::as_str)
     }
 
-    /// URLs of the key sets that the controller should fetch again.
+    /// Returns the URLs of the JWT key sets that the controller should fetch again, and clears their stale flags.
     pub(crate) fn take_stale_key_sets(&self) -> Vec<String> {
         self.key_sets.iter().filter(|(_, keys)| keys.take_stale()).map(|(url, _)| url.clone()).collect()
     }
 
-    /// All listeners except those for UDP.
+    /// Returns all listeners except the UDP listeners.
     pub(crate) fn listeners(&self) -> impl Iterator<Item = (&SocketAddrV4, &Arc<Listener>)> {
         self.listeners.iter()
     }
 
-    /// Whose a connection is that came here.
+    /// Returns the listener for a TCP connection to the local address `at`.
     pub(crate) fn find(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
         self.find_in(&self.listeners, at)
     }
 
-    /// The same of a datagram.
+    /// Returns the listener for a UDP datagram to the local address `at`.
     pub(crate) fn find_datagram(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
         self.find_in(&self.datagrams, at)
     }
@@ -180,7 +183,7 @@ impl Routes {
         all.get(&at).or_else(common)
     }
 
-    /// The sockets that it takes: one at all addresses has those at single ones in it.
+    /// Returns the sockets to bind. A wildcard socket also serves the listeners on specific addresses of the same port.
     pub(crate) fn places(&self) -> BTreeSet<Place> {
         let mut places = BTreeSet::new();
         for (all, is_datagram) in [(&self.listeners, false), (&self.datagrams, true)] {
@@ -192,7 +195,8 @@ impl Routes {
         places
     }
 
-    /// The previous listener of the same place if nothing that it was made of has changed, or a new one.
+    /// Returns the previous listener on the same address if none of its inputs has changed, and otherwise builds a new
+    /// listener.
     fn listener(
         &mut self,
         told: &Arc<wire::Listener>,
@@ -225,7 +229,7 @@ impl Routes {
         let old = previous.map(|previous| &previous.origin);
         let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut origin, old)).collect();
         if rules.is_empty() {
-            // So an earlier controller says it.
+            // Older controllers send only weighted target groups, without rules.
             let forward = Forward { shares: self.shares(&told.shares, &mut origin), sticky_s: 0 };
             let action = Action::Forward(forward);
             rules.push(Rule { matcher: Arc::default(), action, priority: 0, guard: None });
@@ -262,7 +266,7 @@ impl Routes {
                 let shares = self.shares(&forward.shares, origin);
                 Action::Forward(Forward { shares, sticky_s: forward.sticky_s })
             }
-            // Something that this proxy does not know goes nowhere.
+            // An action that this proxy does not recognise forwards to no target group.
             None => Action::Forward(Forward::default()),
         };
         let guard = told.token.as_ref().map(|token| Guard::new(token, &self.key_sets));
@@ -282,17 +286,17 @@ impl Routes {
 // === impl Listener ===
 
 impl Listener {
-    /// What is done with a request: the first rule of which all conditions hold.
+    /// Returns the first rule whose conditions all match the request.
     pub(crate) fn rule(&self, head: &mut http::request::Parts, peer: IpAddr) -> Result<&Rule, Fault> {
         select(&self.rules, head, peer)
     }
 
-    /// What is done where no condition is asked for.
+    /// Returns the default rule, which is last and has no conditions.
     pub(crate) fn default(&self) -> Option<&Rule> {
         self.rules.last()
     }
 
-    /// Whether a client may connect from there to here.
+    /// Returns whether a client at `peer` may connect to the local address `own`.
     pub(crate) fn lets_in(&self, peer: SocketAddr, own: IpAddr) -> bool {
         let is_private = match own {
             IpAddr::V4(address) => {
@@ -305,12 +309,12 @@ impl Listener {
         (is_private || !self.is_internal) && may
     }
 
-    /// How long a request may take as a whole, if there is an end to it.
+    /// Returns the overall timeout of a request, if there is one.
     pub(crate) fn request_timeout(&self) -> Option<Duration> {
         Some(Duration::from_secs(self.http.request_timeout_s.into())).filter(|whole| !whole.is_zero())
     }
 
-    /// How long a connection or an answer may be silent.
+    /// Returns how long a connection or a response may be idle.
     pub(crate) fn idle_timeout(&self) -> Duration {
         match self.http.idle_timeout_s {
             0 => limits::IDLE,

@@ -1,4 +1,5 @@
-//! How a target announces a change: to its group, which rebuilds its candidates, and to the session, which reports it.
+//! Change notifications from a target to its group, which rebuilds its candidate lists, and to the controller session,
+//! which reports the change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Shared by the targets of one group.
+/// The change notifier that the targets of one group share.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     arn: String,
@@ -15,7 +16,7 @@ pub(crate) struct Signal {
     news: Arc<News>,
 }
 
-/// The groups whose targets may differ from the last report.
+/// The set of groups whose targets may have changed since the last report to the controller.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     groups: Mutex<BTreeSet<String>>,
@@ -29,17 +30,17 @@ impl Signal {
         Self { arn: arn.to_owned(), version: AtomicU64::new(0), news }
     }
 
-    /// Counts the calls of [`Self::invalidate`].
+    /// Returns how many times [`Self::invalidate`] has been called.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// A target has become eligible for requests, or no longer is.
+    /// Marks the group's candidate lists as stale, because a target became eligible or ineligible for requests.
     pub(crate) fn invalidate(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// The controller may have to hear of a target.
+    /// Marks the group as changed, so that the next report to the controller includes its changed targets.
     pub(crate) fn report(&self) {
         self.news.groups.lock().insert(self.arn.clone());
         self.news.notify.notify_one();
@@ -49,7 +50,7 @@ impl Signal {
 // === impl News ===
 
 impl News {
-    /// Returns when a group was added since the last call.
+    /// Waits until a group has been marked as changed since the last call.
     pub(crate) async fn wait(&self) {
         self.notify.notified().await;
     }

@@ -1,4 +1,4 @@
-//! One target: its health, its connections, and the requests that are under way there.
+//! One target: its health, its pooled connections and its requests in flight.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -17,56 +17,57 @@ use crate::http::pool::Pool;
 use crate::http::upstream::Connection;
 use crate::tls::tunnel::Passage;
 
-/// See the module. As long as its table names it, or a request is under way.
+/// A target of a target group. It lives while it is in the routing table or has a request in flight.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) group: String,
     pub(crate) address: SocketAddr,
     pub(crate) check: HealthCheck,
     pub(crate) way: Way,
-    /// What brings a client back to it.
+    /// The value of the stickiness cookie that routes a client back to this target.
     pub(crate) cookie: String,
     state: RwLock<State>,
-    /// What its answers say, where nobody asks it how it is.
+    /// Outlier detection based on responses. Set only for targets without active health checks.
     pub(crate) judge: Option<Judge>,
-    /// Failed connections, which count while other proxies run its health checks.
+    /// Outlier detection based on failed connections. It applies while other proxies run the target's health checks.
     outlier: Judge,
     requests: AtomicUsize,
     is_leaving: AtomicBool,
     pub(crate) pool: Pool,
     /// Whether health checks start with a PROXY protocol header.
     pub(crate) expects_proxy_header: AtomicBool,
-    /// Ends its health checks.
+    /// Triggered when the target is removed, which stops its health checks.
     pub(crate) scope: Shutdown,
     signal: Arc<Signal>,
 }
 
-/// How a target is reached.
+/// How the proxy connects to a target.
 #[derive(Clone, Debug)]
 pub(crate) enum Way {
-    /// In the clear.
+    /// Directly, in plaintext.
     Plain,
-    /// Over TLS.
+    /// Directly, over TLS.
     Secure,
-    /// By the proxy of its host.
+    /// Through an mTLS tunnel to the proxy on the target's host.
     ByHost(Passage, Ipv4Addr),
 }
 
 #[derive(Debug)]
 struct State {
-    /// The result of this proxy's health checks. Once there is one, it overrides the verdict here.
+    /// The result of this proxy's health checks. Once there is a result, this proxy uses it instead of the controllers'
+    /// verdict.
     health: TargetHealth,
     detail: String,
-    /// Whether the majority of its checkers finds it healthy.
+    /// Whether a majority of the proxies that check the target find it healthy.
     has_good_verdict: bool,
-    /// Whether other proxies run its health checks.
+    /// Whether other proxies run the target's health checks.
     is_followed: bool,
-    /// Ends the health checks here.
+    /// Cancels this proxy's health checks of the target. `None` if it runs none.
     checks: Option<CancellationToken>,
     healthy_since: Option<Instant>,
 }
 
-/// A request that is under way, until this is dropped.
+/// A guard that counts one request as in flight on a target until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Busy(Arc<Target>);
 
@@ -113,20 +114,20 @@ impl Target {
         self.healthy_since().is_some() && self.ejected_until().is_none()
     }
 
-    /// When it became healthy, if it is.
+    /// Returns when the target became healthy, or `None` if it is not healthy.
     pub(crate) fn healthy_since(&self) -> Option<Instant> {
         self.state.read().healthy_since
     }
 
-    /// When its ejection ends, if it is ejected.
+    /// Returns when the target's outlier ejection ends, or `None` if it is not ejected.
     pub(crate) fn ejected_until(&self) -> Option<Instant> {
         self.judge.as_ref().or_else(|| self.state.read().is_followed.then_some(&self.outlier))?.out_until()
     }
 
-    /// Records whether it accepted a new connection.
+    /// Records whether the target accepted a new connection.
     pub(crate) fn note_connection(&self, is_accepted: bool) {
         match &self.judge {
-            // Its responses count, and an accepted connection must not excuse them.
+            // This target is judged by its responses, so an accepted connection must not reset its failure count.
             Some(_) if is_accepted => {}
             Some(judge) => judge.note(false),
             None => self.outlier.note(is_accepted),
@@ -143,14 +144,15 @@ impl Target {
         }
     }
 
-    /// Records whether the majority of its checkers finds it healthy.
+    /// Records whether a majority of the proxies that check the target find it healthy.
     pub(crate) fn set_verdict(&self, is_healthy: bool) {
         let mut state = self.state.write();
         state.has_good_verdict = is_healthy;
         self.settle(&mut state);
     }
 
-    /// Records whether this proxy runs its health checks. If they have to start now, returns the token that ends them.
+    /// Records whether this proxy runs the target's health checks. If the caller has to start them, returns the token
+    /// that cancels them.
     pub(crate) fn set_checked(&self, is_checked: bool) -> Option<CancellationToken> {
         let mut state = self.state.write();
         if self.judge.is_some() || (state.checks.is_some(), state.is_followed) == (is_checked, !is_checked) {
@@ -174,7 +176,7 @@ impl Target {
         }
     }
 
-    /// Whether this proxy runs its health checks.
+    /// Returns whether this proxy runs the target's health checks.
     pub(crate) fn is_checked(&self) -> bool {
         self.state.read().checks.is_some()
     }
@@ -186,7 +188,7 @@ impl Target {
         TargetReport { target_group, address, health: health.into(), detail: state.detail.clone() }
     }
 
-    /// No request is sent here from now on.
+    /// Starts draining the target: it receives no new requests.
     pub(crate) fn leave(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);
         self.scope.trigger();
@@ -197,22 +199,24 @@ impl Target {
         self.is_leaving.load(Ordering::SeqCst)
     }
 
-    /// How many requests are under way.
+    /// Returns the number of requests in flight.
     pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::SeqCst)
     }
 
-    /// Begins a request; none where it has left meanwhile. Whoever sees it idle after it has left sees no other begin.
+    /// Counts a new request as in flight, or returns `None` if the target has started draining. Once a draining target
+    /// is seen with no requests, no further request can start on it.
     pub(crate) fn begin(self: &Arc<Self>) -> Option<Busy> {
         self.requests.fetch_add(1, Ordering::SeqCst);
         let busy = Busy(Arc::clone(self));
         (!self.has_left()).then_some(busy)
     }
 
-    /// Keeps a connection whose answer was read to its end.
+    /// Returns a connection to the pool after its response has been read completely.
     pub(crate) fn keep(&self, connection: Connection, idle_timeout: Duration) {
         self.pool.put(connection, idle_timeout);
-        // Its scope ends when it leaves, and with the process.
+        // The scope is cancelled when the target starts draining or the proxy shuts down. Its connections must then
+        // close.
         if self.scope.token().is_cancelled() {
             self.pool.clear();
         }
@@ -222,7 +226,7 @@ impl Target {
 // === impl Way ===
 
 impl Way {
-    /// The host whose proxy brings one there.
+    /// Returns the host whose proxy tunnels to the target, or `None` for a direct connection.
     pub(crate) fn host(&self) -> Option<Ipv4Addr> {
         match self {
             Self::ByHost(_, host) => Some(*host),

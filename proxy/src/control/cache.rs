@@ -1,7 +1,8 @@
-//! The last table, on disk. It is served until a controller responds.
+//! The on-disk cache of the last routing table. The proxy serves it until a controller responds.
 //!
-//! Updates are appended to the file `routes`, which is rewritten when it has doubled. A record with a wrong checksum ends the file, so a
-//! crash leaves an older table and never a wrong one. Whole tables of older controllers go to the file `table` instead.
+//! Updates are appended to the file `routes`, which is rewritten when it has doubled in size. Reading stops at the
+//! first record with a wrong checksum, so a crash leaves an older table and never a corrupt one. Full tables from older
+//! controllers are stored in the file `table` instead.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -13,7 +14,7 @@ use berth_proto::traffic::v1::{CacheRecord, Table};
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
 
-/// The files in the data directory.
+/// The routing table cache in the data directory.
 #[derive(Debug)]
 pub(crate) struct Kept {
     folder: PathBuf,
@@ -21,12 +22,12 @@ pub(crate) struct Kept {
     room: usize,
 }
 
-/// The file with the id of the proxy that was here last.
+/// The name of the file that holds the id of the last proxy process to use this directory.
 const LAST: &str = "id";
 const WHOLE: &str = "table";
 const UPDATES: &str = "routes";
 
-/// A small file may grow by this much.
+/// The number of bytes that may be appended to the cache file before it is rewritten, however small the file is.
 const MIN_ROOM: usize = 1 << 20;
 
 // === impl Kept ===
@@ -37,7 +38,7 @@ impl Kept {
         Ok(Self { folder: folder.to_owned(), room: 0 })
     }
 
-    /// Notes who is here now, and gives who was before.
+    /// Saves this proxy's id, and returns the id of the previous proxy process, or an empty string.
     pub(crate) fn succeed(&self, id: &str) -> String {
         let path = self.folder.join(LAST);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
@@ -47,9 +48,10 @@ impl Kept {
         before
     }
 
-    /// A whole table, or a series of updates. What cannot be read is left out: a controller has the true table.
+    /// Loads one full table or a series of updates. Unreadable data is skipped, because a controller will send the
+    /// current table.
     pub(super) fn load(&self) -> Vec<Table> {
-        // If both files exist, an older version has run here since.
+        // If both files exist, an older version of the proxy has run since, so the full table is the newer one.
         let path = self.folder.join(WHOLE);
         if let Ok(bytes) = std::fs::read(&path) {
             let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
@@ -73,7 +75,8 @@ impl Kept {
         file.and_then(|mut file| file.write_all(&record(update))).is_ok()
     }
 
-    /// Replaces the cache by a whole table, or by one update with all entries. What cannot be written is served all the same.
+    /// Replaces the cache with a full table, or with one update that has all entries. A write error is only logged, and
+    /// the table is still served.
     pub(super) fn store(&mut self, table: &Table) {
         let is_update = table.update.is_some();
         let (name, other, bytes) =
@@ -81,7 +84,7 @@ impl Kept {
         let (path, beside) = (self.folder.join(name), self.folder.join("table.tmp"));
         let write = || {
             let mut options = OpenOptions::new();
-            // The keys of certificates are in it.
+            // The file contains the private keys of certificates.
             let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
             file.set_permissions(Permissions::from_mode(0o600))?;
             file.write_all(&bytes)?;

@@ -13,10 +13,11 @@ use tokio_rustls::TlsConnector;
 
 use crate::transport::socket::Socket;
 
-/// This measures TCP acknowledgements, so a controller that is only busy does not lose its sessions.
+/// How long sent data may stay unacknowledged before the connection fails. It measures TCP acknowledgements, so a
+/// controller that is merely busy does not lose its sessions.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1_500);
 
-/// A connector that trusts the cluster's CA.
+/// Creates a connector that trusts the installation's CA.
 pub(crate) fn new(trust: tls::Trust) -> Connector {
     Connector::custom(Arc::new(move |address| Box::pin(connect(TlsConnector::from(trust.config()), address))))
 }

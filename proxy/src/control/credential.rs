@@ -1,4 +1,4 @@
-//! Keeps the credential up to date: the RPC behind [`Credential::maintain`].
+//! Keeps the proxy's credential up to date, by implementing the RPC behind [`Credential::maintain`].
 
 use std::convert::Infallible;
 
@@ -8,7 +8,7 @@ use berth_proto::host::v1::RefreshHostCredentialRequest;
 use berth_proto::host::v1::host_credentials_client::HostCredentialsClient;
 use tonic::Status;
 
-/// Runs in the background until the shutdown.
+/// Spawns a task that refreshes the credential until shutdown.
 pub(crate) fn maintain(credential: Credential, shutdown: &Shutdown) {
     let token = shutdown.token().clone();
     shutdown.spawn("credential", OnError::Shutdown, async move {

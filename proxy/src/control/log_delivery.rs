@@ -1,4 +1,4 @@
-//! Access logs on their way to a controller: kept here until one has them, and no more of them than there is room for.
+//! Delivers access log lines to a controller. Lines wait in a bounded buffer until a controller has stored them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,18 +17,18 @@ use tracing::{info, warn};
 use crate::limits;
 use crate::traffic::Traffic;
 
-/// How often lines are sent.
+/// The interval between deliveries of access log lines.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How often it is looked for the last ones, when the process ends.
+/// The interval between deliveries during shutdown.
 const LAST: Duration = Duration::from_millis(100);
-/// How long a controller has for keeping some.
+/// The timeout for a controller to store one batch of lines.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The lines that no controller has yet, by the ARN of their load balancer.
+/// The buffer of undelivered access log lines, by load balancer ARN.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     waiting: Mutex<Waiting>,
-    /// Those that there was no room for.
+    /// The number of lines that were dropped because the buffer was full.
     lost: AtomicU64,
 }
 
@@ -39,13 +39,13 @@ struct Waiting {
     written: u64,
 }
 
-/// Brings lines to whichever controller answers.
+/// Sends access log lines to any controller that responds.
 pub(crate) struct Courier {
     pub(crate) controllers: Vec<String>,
     pub(crate) connector: Connector,
     pub(crate) signer: Signer,
     pub(crate) host_name: String,
-    /// Tells the lines of this process from all others.
+    /// Distinguishes this process's lines from those of other proxies.
     pub(crate) origin: u64,
     pub(crate) traffic: Traffic,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Courier {
 // === impl Lines ===
 
 impl Lines {
-    /// Keeps a line. Where there are too many it is lost, and that is told.
+    /// Buffers a line. If the buffer is full, the line is dropped and counted, and the count is logged later.
     pub(crate) fn write(&self, balancer: &str, at_ms: i64, text: String) {
         let mut waiting = self.waiting.lock();
         if waiting.bytes + text.len() > limits::ACCESS_LOG_BYTES {
@@ -69,7 +69,7 @@ impl Lines {
         }
     }
 
-    /// Some lines of one load balancer; they are gone from here.
+    /// Removes and returns a batch of lines of one load balancer.
     fn take(&self) -> Option<(String, Vec<AccessLogLine>)> {
         let mut waiting = self.waiting.lock();
         let mut entry = waiting.lines.first_entry()?;
@@ -89,7 +89,7 @@ impl Lines {
         Some((balancer, taken))
     }
 
-    /// Puts them back to where they were.
+    /// Returns undelivered lines to the front of the buffer.
     fn put_back(&self, balancer: String, lines: Vec<AccessLogLine>) {
         let mut waiting = self.waiting.lock();
         waiting.bytes += lines.iter().map(|line| line.text.len()).sum::<usize>();
@@ -105,7 +105,7 @@ impl Lines {
 // === impl Courier ===
 
 impl Courier {
-    /// Sends lines until the end, and then those of the requests that are still under way.
+    /// Sends lines until shutdown, and then the lines of the requests that are still in flight.
     pub(crate) async fn run(self, token: CancellationToken) {
         let (mut turn, mut told) = (0, None);
         let mut end: Option<Instant> = None;
@@ -138,7 +138,7 @@ impl Courier {
         }
     }
 
-    /// Sends all that there are, unless this controller does not take them now.
+    /// Sends all buffered lines to `controller`. Stops at the first batch that it cannot store at the moment.
     async fn send(&self, controller: &str) -> Result<(), Status> {
         let mut client = None;
         while let Some((load_balancer, lines)) = self.traffic.access_logs().take() {
@@ -154,7 +154,7 @@ impl Courier {
             let kept = timeout(PATIENCE, client.keep_access_log(request)).await;
             match kept.unwrap_or_else(|_| Err(Status::deadline_exceeded("the controller did not respond"))) {
                 Ok(_) => {}
-                // There is no log any more.
+                // The load balancer no longer has an access log, or the lines are invalid, so a retry would fail too.
                 Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
                     info!(lines = lines.len(), error = status.message(), "dropping access log lines");
                 }

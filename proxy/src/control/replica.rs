@@ -12,20 +12,22 @@ use crate::balancing::routes::Parts;
 use crate::control::cache::Kept;
 use crate::traffic::Traffic;
 
-/// Sees every target group that a simulated proxy receives.
+/// A callback for every target group that a simulated proxy receives.
 pub(crate) type Observer = Box<dyn Fn(&wire::TargetGroup) + Send + Sync>;
 
-/// See the module.
+/// This proxy's copy of the routing table, with its on-disk cache.
 #[derive(Default)]
 pub(crate) struct Replica {
     settings: wire::Table,
-    /// The version and the value of each entry, by key. Empty while a controller sends whole tables.
+    /// The version and the value of each entry, by key. Empty while the controller sends full tables instead of
+    /// updates.
     entries: BTreeMap<u64, (u64, Option<Value>)>,
-    /// Entries that could not be read. They keep their previous values.
+    /// The errors of entries that could not be decoded, by key. Those entries retain their previous values.
     errors: BTreeMap<u64, String>,
     cache: Option<Kept>,
     pub(super) observer: Option<Observer>,
-    /// Whether it keeps only the groups that it checks, so that a thousand simulated proxies fit into one process.
+    /// Whether to retain only the groups that this proxy checks, so that a thousand simulated proxies fit into one
+    /// process.
     pub(super) is_sparse: bool,
 }
 
@@ -38,7 +40,7 @@ enum Value {
 // === impl Replica ===
 
 impl Replica {
-    /// Serves what is in the cache. Also returns whether there was anything.
+    /// Loads the cached routing table and starts serving it. Also returns whether the cache had a table.
     pub(crate) fn open(cache: Kept, traffic: &Traffic) -> (Self, bool) {
         let (mut replica, tables) = (Self::default(), cache.load());
         match tables.as_slice() {
@@ -55,7 +57,7 @@ impl Replica {
         (replica, !tables.is_empty())
     }
 
-    /// See `Report.digests`.
+    /// Returns the bucket digests for `Report.digests`, or nothing if there are no entries.
     pub(super) fn digests(&self) -> Vec<u64> {
         if self.entries.is_empty() {
             return Vec::new();
@@ -63,17 +65,17 @@ impl Replica {
         digests(self.entries.iter().map(|(key, (version, _))| (*key, *version)))
     }
 
-    /// Why the table is not what the controller sent.
+    /// Returns the error of an entry that could not be applied, if there is one.
     pub(super) fn error(&self) -> Option<&str> {
         self.errors.values().next().map(String::as_str)
     }
 
-    /// How often the controller wants a heartbeat; 0 for never.
+    /// Returns the heartbeat interval that the controller requested. 0 means no heartbeats.
     pub(super) const fn beat_ms(&self) -> u32 {
         self.settings.beat_ms
     }
 
-    /// Applies a whole table or a complete update.
+    /// Applies a full table, or an update whose parts have all arrived.
     pub(crate) fn apply(&mut self, mut table: wire::Table, traffic: &Traffic) {
         let Some(update) = &table.update else {
             for group in &mut table.target_groups {
@@ -90,7 +92,7 @@ impl Replica {
         if self.merge(&table, traffic).is_none_or(|groups| !traffic.serve_targets(&groups)) {
             self.serve(traffic);
         }
-        // The targets that a handover keeps are not in the update.
+        // The targets that a handover carries over are not in the update, so the whole cache must be rewritten.
         let has_handover = update.entries.iter().any(|entry| entry.handover.is_some());
         if let Some(mut cache) = self.cache.take() {
             if has_handover || !cache.append(&table) {
@@ -100,7 +102,8 @@ impl Replica {
         }
     }
 
-    /// Changes the entries. Returns the changed groups if nothing else has changed.
+    /// Applies an update to the entries. Returns the changed target groups if nothing else has changed, and otherwise
+    /// `None`.
     fn merge(&mut self, table: &wire::Table, traffic: &Traffic) -> Option<Vec<Arc<wire::TargetGroup>>> {
         let update = table.update.as_ref()?;
         let (mut groups, mut has_more) = (Vec::new(), update.has_settings);
@@ -132,7 +135,7 @@ impl Replica {
                     self.errors.remove(&entry.key);
                 }
                 Err(error) => {
-                    // No digest matches this version, so the next session sends the entry again.
+                    // Version 0 makes the bucket's digest differ, so the next session sends the entry again.
                     known.0 = 0;
                     self.errors.insert(entry.key, error);
                 }
@@ -180,7 +183,7 @@ impl Replica {
         traffic.serve_parts(&parts);
     }
 
-    /// One update with everything.
+    /// Returns the whole table as a single update.
     fn snapshot(&self) -> wire::Table {
         let entry = |(key, (version, value)): (&u64, &(u64, Option<Value>))| {
             let (kind, body) = match value.as_ref()? {
@@ -196,7 +199,7 @@ impl Replica {
     }
 }
 
-/// Adds the targets that are being served to a group that is handed over after a restore.
+/// Adds the currently served targets to a group, after the controllers were restored from a backup.
 fn carry_over(group: &mut wire::TargetGroup, handover: &wire::Handover, traffic: &Traffic) {
     let served = traffic.routes().groups.get(&group.arn).map(|served| served.told());
     let Some(old) = served.filter(|old| old.is_secure == group.is_secure && !old.targets.is_empty()) else {

@@ -1,4 +1,4 @@
-//! Builds the targets and counters of reports, whole or as changes since the previous report.
+//! Builds the targets and counters of reports, either in full or as changes since the previous report.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use berth_proto::traffic::v1 as wire;
 
 use crate::traffic::Traffic;
 
-/// What the controller was told.
+/// The state that was last reported to the controller, from which deltas are computed.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
-    /// By group and address.
+    /// The last reported targets, by group ARN and address.
     targets: BTreeMap<String, BTreeMap<String, wire::TargetReport>>,
-    /// Only those with requests.
+    /// The last reported counters of the groups that have had requests.
     groups: BTreeMap<String, wire::TargetGroupReport>,
     balancers: BTreeMap<String, wire::LoadBalancerReport>,
 }
@@ -38,7 +38,7 @@ impl Reporter {
         report
     }
 
-    /// The targets that have changed.
+    /// Builds a report of the targets that have changed since the previous report.
     pub(super) fn delta(&mut self, traffic: &Traffic) -> wire::Report {
         let mut targets = Vec::new();
         for arn in traffic.news().take() {
@@ -61,7 +61,7 @@ impl Reporter {
         wire::Report { targets, is_delta: true, ..wire::Report::default() }
     }
 
-    /// Adds the increases of the counters to a delta.
+    /// Adds the counters' increases since the previous report to a delta.
     pub(super) fn add_counters(&mut self, traffic: &Traffic, report: &mut wire::Report) {
         let routes = traffic.routes();
         self.groups.retain(|arn, _| routes.groups.contains_key(arn));
@@ -71,7 +71,7 @@ impl Reporter {
             }
             let now = group.tally.report(arn);
             let before = self.groups.insert(arn.clone(), now.clone());
-            // A group that left the table and returned counts from zero.
+            // The counters of a group that was removed from the table and added again restart at zero.
             let before = before.filter(|before| before.requests <= now.requests).unwrap_or_default();
             report.target_groups.push(wire::TargetGroupReport {
                 requests: now.requests - before.requests,

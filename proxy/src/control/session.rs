@@ -1,7 +1,8 @@
-//! The session with a controller: whichever responds. Changes of the table come down, and changes of targets and counters go up.
+//! The session with any controller that responds. The proxy receives routing table changes, and sends changes of target
+//! health and counters.
 //!
-//! Until a controller has sent an update, it may be an older one that expects whole reports. While the proxy waits for its first table it
-//! sends only heartbeats, because a controller that lets it wait is busy.
+//! Until a controller has sent an update, it may be an older version that expects full reports. While the proxy waits
+//! for its first table it sends only heartbeats, because a controller that delays the table is busy.
 
 use std::time::Duration;
 
@@ -30,22 +31,22 @@ use crate::millis;
 use crate::traffic::Traffic;
 use crate::virtual_ip::address;
 
-/// Reports that wait to be sent. A controller that does not read them is left.
+/// The capacity of the queue of outgoing reports. The proxy disconnects from a controller that lets it fill up.
 const OUTBOUND: usize = 8;
 
-/// When a proxy that is restarted is there again, at the latest: requests end first.
+/// The longest time until a restarting proxy serves again, including the time to drain requests.
 const BACK: Duration = Duration::from_secs(8);
 
-/// How long the last word takes to be sent.
+/// How long the proxy waits at shutdown for its final report to be sent.
 const PARTING: Duration = Duration::from_millis(200);
 
-/// What a session is made of.
+/// The proxy's session with the controllers, and the state that outlives each connection.
 pub(crate) struct Session {
     pub(crate) controllers: Vec<String>,
     pub(crate) connector: Connector,
     pub(crate) signer: Signer,
     pub(crate) proxy_id: String,
-    /// The id of the proxy that was here before.
+    /// The id of the previous proxy process on this host.
     pub(crate) predecessor: String,
     pub(crate) host_name: String,
     pub(crate) entropy: Entropy,
@@ -54,26 +55,26 @@ pub(crate) struct Session {
     pub(crate) readiness: Readiness,
 }
 
-/// The state of one connection.
+/// The state of one connection to a controller.
 #[derive(Default)]
 struct Exchange {
     reporter: Reporter,
     has_table: bool,
     /// Whether the controller sends updates, and so understands deltas.
     has_updates: bool,
-    /// The parts of an update that have arrived.
+    /// The parts of a multi-part update that have arrived so far.
     partial: Option<Table>,
-    /// Of the last update that was applied without an error.
+    /// The revision of the last update that was applied without an error.
     revision: u64,
 }
 
-/// Why a report is sent.
+/// The reason for sending a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Occasion {
-    /// It is sent only if a target has changed.
+    /// A target may have changed. The report is sent only if one did.
     News,
     Applied,
-    /// It includes the counters.
+    /// The periodic report, which includes the counters.
     Tick,
     Beat,
 }
@@ -81,7 +82,8 @@ enum Occasion {
 // === impl Session ===
 
 impl Session {
-    /// The session of a proxy that opens no other sockets, has no cache, and keeps only the groups that it checks.
+    /// Creates the session of a simulated proxy, which opens no other sockets, has no cache, and retains only the
+    /// groups that it checks.
     pub(crate) fn simulated(
         controllers: Vec<String>,
         connector: Connector,
@@ -106,17 +108,17 @@ impl Session {
         }
     }
 
-    /// Makes a simulated proxy keep its whole table, as a real one does.
+    /// Makes a simulated proxy retain its whole table, as a real proxy does.
     pub(crate) fn keeping_everything(mut self) -> Self {
         self.replica.is_sparse = false;
         self
     }
 
-    /// Keeps a session open until the end, with one controller after the other.
+    /// Keeps a session open until shutdown, trying the controllers in turn.
     pub(crate) async fn run(mut self, token: CancellationToken) {
         let traffic = self.traffic.clone();
         tokio::select! {
-            // Cancel-safe: the other one never ends.
+            // Cancel-safe: the other branch never completes.
             () = Box::pin(self.connect(token)) => {}
             // Cancel-safe: the proxy is shutting down.
             () = fallback::watch(&traffic) => {}
@@ -145,9 +147,9 @@ impl Session {
         }
     }
 
-    /// One session until its end.
+    /// Runs one session with `controller`, and returns the reason that it ended.
     async fn hold(&mut self, controller: &str, exchange: &mut Exchange, token: &CancellationToken) -> Status {
-        // Updates come in parts, but one entry or the whole table of an older controller can have any size.
+        // Updates are split into parts, but a single entry, or an older controller's full table, can have any size.
         let mut client =
             ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
                 .max_decoding_message_size(usize::MAX);
@@ -170,7 +172,7 @@ impl Session {
         loop {
             let beat =
                 Some(millis(self.replica.beat_ms())).filter(|every| exchange.has_table && !every.is_zero());
-            // A burst of changes must not fill the queue. What is held back goes with a later report.
+            // A burst of changes must not fill the queue. Changes that are held back go into a later report.
             let has_room = sender.capacity() > OUTBOUND / 2;
             let occasion = tokio::select! {
                 // Cancel-safe: a message that was not returned stays in the stream.
@@ -186,11 +188,11 @@ impl Session {
                 },
                 // Cancel-safe: the changed groups stay listed until a report takes them.
                 () = traffic.news().wait(), if has_room && exchange.has_table => Occasion::News,
-                // Cancel-safe: a tick that was missed comes again.
+                // Cancel-safe: a cancelled `tick` does not consume the tick.
                 _ = ticks.tick() => if exchange.has_table { Occasion::Tick } else { Occasion::Beat },
-                // Cancel-safe: any report says that as well.
+                // Cancel-safe: any other report also counts as a heartbeat.
                 () = sleep_until(reported + beat.unwrap_or(REPORT)), if beat.is_some() => Occasion::Beat,
-                // Cancel-safe: it stays cancelled.
+                // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => {
                     self.part(exchange, &sender, &mut tables).await;
                     return Status::cancelled("the proxy is shutting down");
@@ -207,7 +209,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the message completed a table or an update.
+    /// Applies a message from the controller. Returns whether it completed a table or an update.
     fn receive(&mut self, table: Table, exchange: &mut Exchange, controller: &str) -> bool {
         let Some(table) = assemble(&mut exchange.partial, table) else { return false };
         if !std::mem::replace(&mut exchange.has_table, true) {
@@ -267,7 +269,8 @@ impl Session {
         }
     }
 
-    /// Tells the controller when clients will be served again, where they wait for it.
+    /// At shutdown, reports to the controller when the proxy will serve again. Only does so if its listening sockets
+    /// stay open across the restart, so that clients wait.
     async fn part(
         &self,
         exchange: &mut Exchange,
@@ -277,14 +280,14 @@ impl Session {
         if self.traffic.sockets().are_kept() {
             let back_within_ms = u32::try_from(BACK.as_millis()).unwrap_or(u32::MAX);
             if sender.try_send(Report { back_within_ms, ..self.report(exchange, Occasion::Tick) }).is_ok() {
-                // It is sent while the next table is waited for.
+                // Waiting for the next table gives the report time to be sent.
                 let _ = timeout(PARTING, tables.message()).await;
             }
         }
     }
 }
 
-/// Collects the parts of an update. Returns a whole table or a complete update.
+/// Collects the parts of an update. Returns a full table or a complete update, or `None` if more parts follow.
 fn assemble(partial: &mut Option<Table>, mut next: Table) -> Option<Table> {
     let has_more = next.update.as_ref().is_some_and(|update| update.has_more);
     if let Some(mut first) = partial.take()

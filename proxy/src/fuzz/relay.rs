@@ -30,7 +30,7 @@ use crate::http::upstream::{Connection, Download, Sender};
 use crate::http::{server, upstream};
 use crate::transport::timeout::{Pace, Upload, Watched};
 
-/// A message as its receiver understands it.
+/// An HTTP message as its receiver parses it.
 #[derive(Debug, PartialEq, Eq)]
 struct Message {
     line: Bytes,
@@ -38,7 +38,7 @@ struct Message {
     body: Bytes,
 }
 
-/// A response that was read to its end.
+/// A response that was read completely.
 #[derive(Debug, PartialEq, Eq)]
 struct Downloaded {
     status: StatusCode,
@@ -48,14 +48,15 @@ struct Downloaded {
     is_reusable: bool,
 }
 
-/// What a target sends, and how many bytes at a time.
+/// The bytes that a mock target sends, and how many it sends at a time.
 type Script<'a> = (&'a [u8], usize);
 
-/// The clock is paused, so this passes only when everything waits.
+/// The clock is paused, so this time elapses only when every task is waiting.
 const STEP: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// If the relay takes the request, the target and the client get the same from it as from hyper. Returns whether it does.
+/// Checks that the target and the client get the same messages through the relay as through hyper. Returns false if the
+/// relay declines the request.
 pub fn relay(request: &[u8], response: &[u8], read_size: u8) -> bool {
     let mut rest = Bytes::copy_from_slice(request);
     let Ok(parsed) = head::parse_request(&mut rest) else {
@@ -77,7 +78,8 @@ async fn compare(request: &[u8], parsed: head::Request, script: Script<'_>) {
     let (sent, received, after) = Box::pin(through_relay(parsed, script)).await;
     let (expected_sent, expected_received, expected_after) = Box::pin(through_hyper(request, script)).await;
     assert_eq!(message(&sent), message(&expected_sent), "{case:?}");
-    // hyper may discard the start of a response that breaks off, joins Trailer headers, and fails on two lengths for HEAD.
+    // Skip the cases in which hyper differs: it may discard the start of a truncated response, joins Trailer headers,
+    // and fails on two Content-Length headers for HEAD.
     let is_repeated = |own: &Downloaded, name| own.headers.get_all(name).iter().count() > 1;
     let is_head = request.trim_ascii_start().starts_with(b"HEAD ");
     if own.is_some_and(|own| !(is_repeated(&own, TRAILER) || is_head && is_repeated(&own, CONTENT_LENGTH))) {
@@ -86,7 +88,7 @@ async fn compare(request: &[u8], parsed: head::Request, script: Script<'_>) {
 }
 
 async fn download(sender: Sender, head: &Parts, script: Script<'_>) -> Option<Downloaded> {
-    // Without a body, so without its length.
+    // The request is sent without its body, so remove Content-Length.
     let mut bare = head.clone();
     bare.headers.remove(CONTENT_LENGTH);
     let downloading = async |connection| {
@@ -101,7 +103,8 @@ async fn download(sender: Sender, head: &Parts, script: Script<'_>) -> Option<Do
     with_target(sender, script, downloading).await.1
 }
 
-/// What the target and the client receive, and what becomes of the client's connection.
+/// Runs the exchange through the relay. Returns the bytes that the target and the client receive, and whether the
+/// client's connection stays open.
 async fn through_relay(request: head::Request, script: Script<'_>) -> (Vec<u8>, Vec<u8>, After) {
     let (near, mut client) = duplex(BUFFER_BYTES);
     let relaying = async move |connection| {
@@ -155,7 +158,8 @@ async fn forward(
     Some(response)
 }
 
-/// Runs a function with a connection to a target that follows the script and closes some time later. Also returns what the target received.
+/// Runs a function with a connection to a mock target that follows the script and closes some time later. Also returns
+/// the bytes that the target received.
 async fn with_target<T>(
     sender: Sender,
     (response, read_size): Script<'_>,
@@ -188,14 +192,15 @@ async fn with_target<T>(
     tokio::join!(target, Box::pin(running))
 }
 
-/// Everything that arrives until nothing more does.
+/// Reads from the stream until no more data arrives.
 async fn drain(stream: &mut DuplexStream) -> Vec<u8> {
     let mut all = Vec::new();
     while let Ok(Ok(1..)) = timeout(STEP, stream.read_buf(&mut all)).await {}
     all
 }
 
-/// Ignores the date, the notation of the length and the sizes of chunks. Everything else counts, including the order and case of headers.
+/// Parses a message for comparison. It ignores the date, how the length is written and the sizes of chunks. Everything
+/// else is compared, including the order and case of headers.
 fn message(bytes: &[u8]) -> Option<Message> {
     let (line, rest) = bytes.split_at(memchr::memchr(b'\n', bytes)? + 1);
     let mut fields = vec![httparse::EMPTY_HEADER; 2_000];

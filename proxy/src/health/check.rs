@@ -1,4 +1,4 @@
-//! Health checks: whether a target answers as it should, asked on a connection of its own each time.
+//! Active health checks. Each check opens a new connection to the target.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -23,31 +23,33 @@ use crate::millis;
 use crate::tls::upstream;
 use crate::transport::proxy_protocol;
 
-/// By which targets know that it is nobody's request. Source: ELB user guide, "Health checks for your target groups".
+/// Lets targets distinguish health checks from client requests. Source: ELB user guide, "Health checks for your target
+/// groups".
 const USER_AGENT: &str = "ELB-HealthChecker/2.0";
 
-/// An empty message of gRPC: no flag, no length.
+/// An empty gRPC message: a zero compression flag and a zero length.
 const NO_MESSAGE: &[u8] = &[0; 5];
 
-/// Bytes of an answer that are read on the way to its trailers.
+/// The maximum number of body bytes that are read to reach a gRPC response's trailers.
 const ANSWER_BYTES: usize = 64 << 10;
 
-/// How the checks of a target begin.
+/// The initial timing of a target's health checks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Start {
-    /// A random part of the interval. It spreads the checks of targets that begin together.
+    /// A random fraction of the interval. It spreads out the checks of targets that were added together.
     pub(crate) phase: Duration,
-    /// Whether other proxies have found it healthy, so that there is no hurry.
+    /// Whether other proxies have already found the target healthy, so that the first check is not urgent.
     pub(crate) is_established: bool,
 }
 
-/// Checks a target until it is dropped. A simulated proxy opens no connection, and every check passes.
+/// Checks a target until the future is dropped. A simulated proxy opens no connection, and every check passes.
 pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
     schedule(target, start, || async move { if is_simulated { Ok(()) } else { ask(target).await } }).await;
 }
 
-/// A new target is checked more often than its group says, and its first success makes it healthy. These extra checks never count against it:
-/// it has the unhealthy threshold times the interval to start. From then on the group's interval and thresholds apply.
+/// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
+/// success makes it healthy. These extra checks never count against it: it gets the unhealthy threshold times the
+/// interval to start. After that, the group's interval and thresholds apply.
 async fn schedule<F: Future<Output = Result<(), String>>>(
     target: &Target,
     start: Start,
@@ -80,7 +82,7 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
         }
         // Backs off, so that a target that never starts is not checked every second for ever.
         let eager = EAGER_CHECK.max(registered.elapsed() / 20);
-        // The first regular pause is shortened by up to half, which sets the phase.
+        // The first regular pause is shortened by up to half, which staggers the checks of different targets.
         let mut regular = || interval.saturating_sub(std::mem::take(&mut phase) / 2);
         let pause = if is_starting && is_new { interval.min(eager) } else { regular() };
         sleep(pause).await;
@@ -130,14 +132,14 @@ async fn query(
     with(connection, asking).await
 }
 
-/// The connection does its part as long as the answer is awaited, and may be over before that is looked at.
+/// Drives `connection` while it awaits `asking`. The connection may end before the response has been polled.
 async fn with<T>(connection: impl Future, asking: impl Future<Output = T>) -> T {
     tokio::pin!(asking);
     tokio::select! {
         biased;
-        // Cancel-safe: it is polled in place, and goes on below.
+        // Cancel-safe: the future is polled by reference, and the other branch resumes it.
         answer = &mut asking => answer,
-        // Cancel-safe: a connection that ended is needed no more.
+        // Cancel-safe: the connection is not needed once the response has arrived.
         _ = connection => asking.await,
     }
 }
@@ -168,7 +170,8 @@ async fn judge(answer: Response<Incoming>, check: &HealthCheck) -> Result<(), St
     if is_expected { Ok(()) } else { Err(format!("Health checks failed with these codes: [{code}]")) }
 }
 
-/// The status of a call, which is in the head of an answer without a message, and in the trailers of others.
+/// Returns the gRPC status of a response. It is in the headers if the response has no message, and otherwise in the
+/// trailers.
 async fn grpc_status(answer: Response<Incoming>) -> Result<u32, String> {
     let status = |headers: &HeaderMap| headers.get("grpc-status")?.to_str().ok()?.parse().ok();
     if let Some(status) = status(answer.headers()) {
@@ -189,7 +192,8 @@ mod tests {
     use super::*;
     use crate::balancing::target::Way;
 
-    /// The health, after `seconds`, of a target in a default group that passes checks during `up`.
+    /// Returns the health, after `seconds`, of a target with the default check settings that passes its checks during
+    /// `up`.
     async fn health_after(seconds: u64, up: Range<u64>) -> TargetHealth {
         let check = HealthCheck {
             interval_ms: 30_000,

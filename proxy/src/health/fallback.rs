@@ -1,7 +1,8 @@
-//! Health checks while no controller is reachable.
+//! Fallback health checks while no controller is reachable.
 //!
-//! Verdicts stop arriving then. The proxy keeps the last ones, and itself checks the groups that get requests, until it has a session again.
-//! Idle groups stay unchecked, so that an outage does not make every proxy check every target.
+//! Without a controller, no health verdicts arrive. The proxy retains the last verdicts, and checks the groups that
+//! receive requests itself until it has a session again. Idle groups stay unchecked, so that an outage does not make
+//! every proxy check every target.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +11,14 @@ use tokio::time::sleep;
 
 use crate::traffic::Traffic;
 
-/// How often the proxy looks for groups with requests.
+/// The interval at which the proxy scans for groups that have received requests.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Periods without a session before it starts. A change of controller takes fewer.
+/// The number of periods without a session before fallback checks start. Switching to another controller takes less
+/// time.
 const GRACE: u32 = 5;
 
-/// Runs until it is dropped.
+/// Starts fallback health checks whenever the proxy has no session. Runs until the future is dropped.
 pub(crate) async fn watch(traffic: &Traffic) {
     let (mut requests, mut alone) = (BTreeMap::new(), 0_u32);
     loop {

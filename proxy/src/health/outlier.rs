@@ -1,7 +1,8 @@
-//! Targets that nobody asks how they are: what they answer says it, and whether they take connections.
+//! Outlier detection for targets that this proxy does not actively check, based on their responses and connection
+//! failures.
 //!
-//! One that fails so often in a row is left out for a while, and for longer each time. Source of the numbers: ECS developer guide, "Service Connect
-//! proxy".
+//! A target that fails several times in a row is ejected for a while, and for longer each time. Source of the numbers:
+//! ECS developer guide, "Service Connect proxy".
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,18 +13,18 @@ use tokio::time::Instant;
 
 use crate::balancing::signal::Signal;
 
-/// Failures in a row, and within which time.
+/// The number of consecutive failures within `WINDOW` that ejects a target.
 const FAILURES: u32 = 5;
 const WINDOW: Duration = Duration::from_secs(30);
-/// How long it is left out, at first and at most.
+/// The duration of the first ejection. It doubles each time, up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// What is known of one target.
+/// The outlier detection state of one target.
 #[derive(Debug, Default)]
 pub(crate) struct Judge {
     record: Mutex<Record>,
-    /// Whether the record has a failure or an ejection. Without one, a success takes no lock.
+    /// Whether the record has a failure or an ejection. If it has neither, recording a success takes no lock.
     is_suspect: AtomicBool,
     signal: Arc<Signal>,
 }
@@ -43,7 +44,7 @@ impl Judge {
         Self { record: Mutex::default(), is_suspect: AtomicBool::new(false), signal }
     }
 
-    /// It answered, or it did not.
+    /// Records a success or a failure of the target.
     pub(crate) fn note(&self, is_good: bool) {
         if is_good && !self.is_suspect.load(Ordering::Relaxed) {
             return;
@@ -51,7 +52,7 @@ impl Judge {
         let (mut record, now) = (self.record.lock(), Instant::now());
         if is_good {
             record.failures = 0;
-            // One that has been well for as long as it was out begins anew.
+            // Reset the backoff once the target has been back for as long as it was ejected.
             if record.out_until.is_some_and(|until| now.saturating_duration_since(until) >= record.pause) {
                 (record.pause, record.out_until) = (Duration::ZERO, None);
             }
@@ -71,7 +72,7 @@ impl Judge {
         }
     }
 
-    /// When its ejection ends, if it is ejected.
+    /// Returns when the target's ejection ends, or `None` if it is not ejected.
     pub(crate) fn out_until(&self) -> Option<Instant> {
         self.record.lock().out_until.filter(|until| Instant::now() < *until)
     }

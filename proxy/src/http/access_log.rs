@@ -1,4 +1,4 @@
-//! What an access log has of a request: one line, in the fields and the order that tools for ELB's logs expect.
+//! Access log entries: one line for each request, with the fields and the order that tools for ELB's logs expect.
 //!
 //! Source: ELB user guide, "Access logs for your Application Load Balancer".
 
@@ -19,10 +19,10 @@ use crate::http::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::http::rule::{Action, Rule, host, without_port};
 use crate::traffic::Traffic;
 
-/// What is written where there is nothing.
+/// The placeholder for a field without a value.
 const NOTHING: &str = "-";
 
-/// What all requests of a connection have in common.
+/// The access log fields that all requests of a connection share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Visit {
     id: u128,
@@ -32,7 +32,7 @@ pub(crate) struct Visit {
     certificate: String,
 }
 
-/// A request, and what became of it. Written down when this is dropped.
+/// The access log entry of one request. It is written to the log when dropped.
 #[derive(Debug)]
 pub(crate) struct Record {
     traffic: Traffic,
@@ -51,14 +51,15 @@ pub(crate) struct Record {
     target: Option<Arc<Target>>,
     target_status: Option<u16>,
     status: u16,
-    /// When the request went to its target, when that answered, and when its client was answered.
+    /// When the request was forwarded, when the target responded, and when the proxy responded to the client.
     moments: [Option<Instant>; 3],
 }
 
 // === impl Visit ===
 
 impl Visit {
-    /// Of a client that speaks TLS or not.
+    /// Captures the log fields of a connection. `tls` is the TLS session and the certificate's ARN, or `None` for
+    /// plaintext.
     pub(crate) fn new(traffic: &Traffic, tls: Option<(&ServerConnection, &str)>) -> Self {
         let id = traffic.entropy().u128();
         let Some((connection, certificate)) = tls else { return Self { id, ..Self::default() } };
@@ -77,7 +78,7 @@ impl Visit {
     }
 }
 
-/// As OpenSSL names them.
+/// Returns OpenSSL's name for a cipher suite.
 fn cipher(suite: CipherSuite) -> &'static str {
     match suite {
         CipherSuite::TLS13_AES_128_GCM_SHA256 => "TLS_AES_128_GCM_SHA256",
@@ -96,7 +97,7 @@ fn cipher(suite: CipherSuite) -> &'static str {
 // === impl Record ===
 
 impl Record {
-    /// Begins with a request, for the log of this load balancer.
+    /// Starts the entry of a request, for the access log of `balancer`.
     pub(crate) fn begin(
         traffic: &Traffic,
         balancer: &Arc<str>,
@@ -147,12 +148,12 @@ impl Record {
         }
     }
 
-    /// Counts what the client sends.
+    /// Returns the shared counter of bytes received from the client.
     pub(crate) fn received(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.received)
     }
 
-    /// A rule is about it.
+    /// Records the rule that matched the request, and the request's trace id.
     pub(crate) fn ruled(&mut self, rule: &Rule, headers: &HeaderMap) {
         self.trace = text(headers, &TRACE).into_owned();
         let action = match rule.action {
@@ -163,19 +164,19 @@ impl Record {
         self.rule = Some((rule.priority, action));
     }
 
-    /// It goes to a target.
+    /// Records that the request is being forwarded to `target`.
     pub(crate) fn forwarded(&mut self, target: &Arc<Target>) {
         self.target = Some(Arc::clone(target));
         self.moments[0] = Some(Instant::now());
     }
 
-    /// The target answered.
+    /// Records the status of the target's response.
     pub(crate) fn heard(&mut self, status: u16) {
         self.target_status = Some(status);
         self.moments[1] = Some(Instant::now());
     }
 
-    /// The client is answered.
+    /// Records the response to the client.
     pub(crate) fn answered<B>(&mut self, response: &Response<B>) {
         self.status = response.status().as_u16();
         self.moments[2] = Some(Instant::now());
@@ -185,7 +186,7 @@ impl Record {
         self.add_sent(head_bytes(response.headers()));
     }
 
-    /// So much of the answer has been sent.
+    /// Adds to the number of bytes sent to the client.
     pub(crate) fn add_sent(&mut self, bytes: usize) {
         self.sent += u64::try_from(bytes).unwrap_or(0);
     }
@@ -239,7 +240,7 @@ fn or_nothing(text: &str) -> &str {
     if text.is_empty() { NOTHING } else { text }
 }
 
-/// In quotes, and such that no client can end them, or the line.
+/// Quotes a field, and escapes it so that a client cannot close the quotes or end the line.
 fn quote(text: &str) -> String {
     let mut quoted = " \"".to_owned();
     for byte in or_nothing(text).bytes() {
@@ -254,7 +255,7 @@ fn quote(text: &str) -> String {
     quoted
 }
 
-/// With six digits after the second, as all have.
+/// Formats a time with six fractional digits, as ELB's logs do.
 fn time(unix_ms: i64) -> String {
     let second = prost_types::Timestamp { seconds: unix_ms.div_euclid(1_000), nanos: 0 }.to_string();
     format!("{}.{:03}000Z", second.trim_end_matches('Z'), unix_ms.rem_euclid(1_000))
@@ -264,7 +265,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Cow<'a, str> {
     String::from_utf8_lossy(headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default())
 }
 
-/// What a head takes, but for its first line.
+/// Returns the size of the headers in bytes, excluding the request or status line.
 fn head_bytes(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value): (_, &HeaderValue)| name.as_str().len() + value.len() + 4).sum()
 }

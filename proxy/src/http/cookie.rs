@@ -1,6 +1,8 @@
-//! Cookies by which clients come back to the group and the target that they got. Source of the names: ELB user guide, "Sticky sessions".
+//! Stickiness cookies, which route a client back to the same target group and target. Source of the names: ELB user
+//! guide, "Sticky sessions".
 //!
-//! Each is made of the target and a key that all proxies of a deployment have: any of them knows it, and nobody else can tell what it stands for.
+//! A cookie's value is an HMAC of the group or target, under a key that all proxies of an installation share. Any proxy
+//! recognises the value, and it reveals nothing to clients.
 
 use std::fmt::Write as _;
 
@@ -8,17 +10,17 @@ use http::HeaderMap;
 use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use ring::hmac::{HMAC_SHA256, Key, sign};
 
-/// Stands for a target.
+/// The name of the cookie that identifies a target.
 pub(crate) const TARGET: &str = "AWSALB";
-/// Stands for a group.
+/// The name of the cookie that identifies a target group.
 pub(crate) const GROUP: &str = "AWSALBTG";
-/// Stands for a target, beside the cookie of an application.
+/// The name of the cookie that identifies a target when stickiness follows an application's cookie.
 pub(crate) const APPLICATION: &str = "AWSALBAPP-0";
 
-/// What of a signature is in a cookie.
+/// The number of HMAC bytes in a cookie's value.
 const BYTES: usize = 16;
 
-/// The text that stands for what these parts name.
+/// Returns the cookie value for `parts`: their truncated HMAC, in hexadecimal.
 pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
     let signature = sign(&Key::new(HMAC_SHA256, key), parts.join("\n").as_bytes());
     signature.as_ref()[..BYTES].iter().fold(String::with_capacity(BYTES * 2), |mut text, byte| {
@@ -27,8 +29,8 @@ pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
     })
 }
 
-/// What a client sends under a name, or under its twin for other sites.
-/// Compares bytes, because other cookies in the same header need not be ASCII.
+/// Returns the values of the request's cookies called `name`, or `name` with the suffix `CORS`. Compares bytes, because
+/// other cookies in the same header need not be ASCII.
 pub(crate) fn sent<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     let all = headers.get_all(COOKIE).into_iter().map(HeaderValue::as_bytes);
     all.flat_map(|value| value.split(|byte| *byte == b';')).filter_map(move |pair| {
@@ -37,14 +39,14 @@ pub(crate) fn sent<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<I
     })
 }
 
-/// Whether an answer sets a cookie of this name.
+/// Returns whether a response sets a cookie with this name.
 pub(crate) fn is_set(headers: &HeaderMap, name: &str) -> bool {
     let all = headers.get_all(SET_COOKIE).into_iter().map(HeaderValue::as_bytes);
     all.filter_map(|value| value.strip_prefix(name.as_bytes()))
         .any(|rest| rest.trim_ascii().starts_with(b"="))
 }
 
-/// Gives a client a cookie for so long, and the twin that it sends from other sites.
+/// Sets a cookie that lasts `seconds`, and its `CORS` variant, which browsers also send in cross-site requests.
 pub(crate) fn set(headers: &mut HeaderMap, name: &str, value: &str, seconds: u32) {
     let own = format!("{name}={value}; Max-Age={seconds}; Path=/");
     let twin = format!("{name}CORS={value}; Max-Age={seconds}; Path=/; SameSite=None; Secure");

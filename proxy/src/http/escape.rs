@@ -1,15 +1,17 @@
-//! Percent-encodes the characters of an HTTP/1 request target that real clients send raw and hyper rejects, such as `"` in a query.
+//! Percent-encodes the characters of an HTTP/1 request target that real clients send raw and hyper rejects, such as `"`
+//! in a query.
 //!
-//! To find request lines it follows the framing of the connection, but it decides nothing: hyper parses the result, and targets get what hyper
-//! parsed. After an upgrade, or framing that it does not understand, it changes nothing more.
+//! The escaper follows the connection's framing to find request lines, but it makes no decisions: hyper parses the
+//! result, and targets get what hyper parsed. After an upgrade, or framing that it does not understand, it passes the
+//! rest of the stream through unchanged.
 
 use percent_encoding::percent_encode_byte;
 
-/// The position in a client's byte stream.
+/// A state machine that tracks the position in a client's byte stream, and escapes request targets.
 #[derive(Debug, Default)]
 pub(crate) struct Escaper {
     state: State,
-    /// The start of the current line, outside request lines.
+    /// The first bytes of the current line. Not used for request lines.
     line: Vec<u8>,
     content_length: u64,
     is_chunked: bool,
@@ -22,17 +24,17 @@ enum State {
     Path,
     Query,
     Headers,
-    /// The bytes that are left of a body or chunk.
+    /// The number of bytes that remain in a body or chunk.
     Body(u64),
     ChunkSize,
     Trailers,
     Opaque,
 }
 
-/// Enough for any ordinary framing header or chunk size.
+/// The number of bytes buffered for a line. It is enough for any ordinary framing header or chunk size.
 const LINE_BYTES: usize = 64;
 
-/// Whether a request target certainly needs no escaping.
+/// Returns true if a request target certainly needs no escaping.
 pub(crate) fn is_plain(target: &[u8]) -> bool {
     !target.iter().any(|byte| matches!(byte, b'<' | b'>' | b'`' | b'"' | 0x80..))
 }
@@ -40,7 +42,7 @@ pub(crate) fn is_plain(target: &[u8]) -> bool {
 // === impl Escaper ===
 
 impl Escaper {
-    /// Reads the next bytes of the stream, and returns their replacement if they need one.
+    /// Consumes the next bytes of the stream. Returns an escaped copy, or `None` if they need no change.
     pub(crate) fn feed(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let (mut output, mut copied, mut at) = (Vec::new(), 0, 0);
         while at < input.len() {
@@ -56,7 +58,7 @@ impl Escaper {
         (copied > 0).then(|| [&output[..], &input[copied..]].concat())
     }
 
-    /// How many bytes pass unchanged; `None` if the first must be escaped.
+    /// Returns how many bytes pass through unchanged, or `None` if the first byte must be escaped.
     fn advance(&mut self, rest: &[u8]) -> Option<usize> {
         match (self.state, rest[0]) {
             (State::Opaque, _) => return Some(rest.len()),
@@ -67,7 +69,7 @@ impl Escaper {
             }
             (State::Method, _) => {}
             (State::Path, b'?') => self.state = State::Query,
-            // The version is read like a header without a name.
+            // The HTTP version is skipped like a header line without a name.
             (_, b' ') => self.state = State::Headers,
             (_, b'<' | b'>') | (State::Path, b'`') | (State::Query, b'"') => return None,
             (_, 0x80..) => {
@@ -107,7 +109,7 @@ impl Escaper {
         match (self.state, self.line.as_slice()) {
             (State::ChunkSize, line) => match number(line.split(|byte| *byte == b';').next()?, 16)? {
                 0 => Some(State::Trailers),
-                // A line break follows the chunk.
+                // The two extra bytes are the CRLF after the chunk's data.
                 size => size.checked_add(2).map(State::Body),
             },
             (State::Trailers, b"\r") => Some(State::Method),

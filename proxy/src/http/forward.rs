@@ -1,7 +1,7 @@
-//! One request: to a target, and its answer back.
+//! Forwards one request to a target, and the response back to the client.
 //!
-//! A request that a target may have received is sent at most once more, because it may be what crashed that target. Source: RFC 9110,
-//! section 9.2.2. Attempts that sent nothing do not count.
+//! A request that a target may have received is retried at most once, because the request may have crashed that target.
+//! Source: RFC 9110, section 9.2.2. Attempts that sent nothing do not count.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -40,17 +40,18 @@ use crate::transport::timeout::{Pace, Upload, Watched};
 pub(crate) struct Arrival {
     pub(crate) head: Parts,
     pub(crate) body: Upload,
-    /// Empty if hyper read it, which keeps its own in the head.
+    /// The original spelling of the header names. Empty if hyper read the request, because hyper stores the spelling in
+    /// `head`.
     pub(crate) spelling: Spelling,
     pub(crate) sender: Sender,
     /// The client's connection, once the target has accepted an upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
-/// What became of one attempt.
+/// The outcome of one attempt to send a request to a target.
 enum Attempt {
     Answered(Response<Download>, Busy),
-    /// Nothing happened: it can go elsewhere, with this body.
+    /// Nothing was sent, so the request can go to another target with this body.
     Untouched(Watched),
     /// The connection ended without a response, and the request is safe to repeat. `was_reused` means that the target may only have
     /// closed an idle connection.
@@ -58,15 +59,15 @@ enum Attempt {
         body: Watched,
         was_reused: bool,
     },
-    /// Somebody may have carried it out.
+    /// The attempt failed, and the target may have processed the request, so it is not retried.
     Lost(Fault),
 }
 
-/// By which cookies a client comes back, and for how long.
+/// The stickiness cookies to set on a response: the name, the value and the lifetime in seconds.
 #[derive(Default)]
 struct Ties(Vec<(&'static str, String, u32)>);
 
-/// Answers a request of a client.
+/// Routes a client's request and returns the response, updating the counters and the access log.
 pub(crate) async fn answer(
     traffic: &Traffic,
     (origin, visit): (Origin, Option<Arc<Visit>>),
@@ -118,16 +119,17 @@ async fn forward(
     if head.method == Method::TRACE {
         return Err(Fault::Trace);
     }
-    // Before any rule: it is asked of the host, whoever serves that.
+    // ACME challenges take precedence over all rules, because they validate the host name, whichever service is behind
+    // it.
     if let Some(proof) = first.proof(head.uri.path()) {
         return Ok(response::prove(proof));
     }
     headers::trace(&mut head.headers, traffic.clock(), traffic.entropy());
     let (mut tried, mut is_repeated) = (Vec::new(), false);
-    // The target whose reused connection failed. It gets the repetition if there is no other.
+    // The target whose reused connection failed. It receives the retry if no other target is available.
     let mut suspect: Option<Arc<Target>> = None;
     for number in 0..limits::ATTEMPTS {
-        // Each attempt is by the table of its moment.
+        // Each retry uses the latest routing table.
         let later = (number > 0).then(|| traffic.routes());
         let listener = later.as_deref().unwrap_or(first).find(origin.at).ok_or(Fault::NoTarget)?;
         let rule = listener.rule(head, origin.peer.ip())?;
@@ -152,12 +154,13 @@ async fn forward(
             group.tally.asked();
         }
         let mut chosen = known.or_else(|| group.next(&tried, traffic.entropy()));
-        // With no healthy target left, `next` falls back to unhealthy ones.
+        // If no healthy target is left, `next` falls back to unhealthy ones. Prefer the target whose reused connection
+        // failed.
         if chosen.as_ref().is_none_or(|it| !it.is_well() || is_suspect(it)) {
             chosen = suspect.take().or(chosen);
         }
         let target = &chosen.ok_or(fault)?;
-        // It has left since the table was looked at: there is another one.
+        // The target started draining after it was chosen, so try again with the new table.
         let Some(busy) = target.begin() else { continue };
         let reuse = match head.method.is_idempotent() && body.is_end_stream() {
             _ if is_repeated => Reuse::Never,
@@ -198,7 +201,7 @@ async fn forward(
             }
             Attempt::Lost(fault) => return Err(fault),
             Attempt::Untouched(whole) => body = whole,
-            // A request that crashes two targets would crash them all.
+            // Do not retry a second time: a request that crashes two targets would crash them all.
             Attempt::Unanswered { .. } if is_repeated => return Err(Fault::BadGateway),
             Attempt::Unanswered { body: whole, was_reused } => {
                 if was_reused {
@@ -214,7 +217,8 @@ async fn forward(
     Err(Fault::BadGateway)
 }
 
-/// Calls of gRPC end with trailers, which need HTTP/2 all the way. Source: ELB user guide, "Target group protocol version".
+/// Checks that a request suits the target group's protocol. gRPC calls end with trailers, which need HTTP/2 end to end.
+/// Source: ELB user guide, "Target group protocol version".
 fn check_protocol(head: &Parts, protocol: Protocol) -> Result<(), Fault> {
     let fits = match protocol {
         Protocol::Grpc => head.version == Version::HTTP_2 && head.method == Method::POST,
@@ -232,7 +236,8 @@ async fn attempt(
 ) -> Attempt {
     let is_bare = body.is_end_stream();
     let can_repeat = is_kept && head.method.is_idempotent() && is_bare;
-    // Who is reached by name is on any host, and that may be gone: what may be repeated is.
+    // A Service Connect target has no health checks and its host may be down, so any idempotent request without a body
+    // is retried.
     let is_judged = busy.target().judge.is_some();
     let is_harmless = (head.method.is_safe() || is_judged && head.method.is_idempotent()) && is_bare;
     pace.note();
@@ -266,7 +271,8 @@ fn relay(
         if let Some(record) = &mut record {
             record.answered(&response);
         }
-        // The task of the client's connection ends with the upgrade, and gives up its seat.
+        // The task of the client's connection ends with the upgrade and releases its connection slot, so the tunnel
+        // takes a new slot.
         let seat = traffic.seat();
         let connection = response.body_mut().release();
         traffic.scope().spawn("upgraded connection", OnError::Log, async move {
@@ -282,7 +288,8 @@ fn relay(
     response.map(|body| Either::Left(Relayed::new(body, busy, pace)))
 }
 
-/// Passes on what either side says, until one has nothing more to say, or neither says anything for too long. Gives how many bytes the client got.
+/// Copies data in both directions of an upgraded connection until it closes or reaches the idle timeout. Returns the
+/// number of bytes sent to the client.
 async fn tunnel(client: OnUpgrade, target: OnUpgrade, pace: &Pace) -> usize {
     let (Ok(client), Ok(target)) = tokio::join!(client, target) else { return 0 };
     pace.note();
@@ -304,7 +311,7 @@ async fn tunnel(client: OnUpgrade, target: OnUpgrade, pace: &Pace) -> usize {
 // === impl Forward ===
 
 impl Forward {
-    /// The group that a client had, or the next by the weights.
+    /// Returns the group in the client's stickiness cookie, or else a random group according to the weights.
     pub(crate) fn group(&self, headers: &HeaderMap, entropy: &Entropy) -> Option<&Arc<Group>> {
         let shares = || self.shares.iter().filter(|(_, weight)| *weight > 0);
         if self.sticky_s > 0 {
@@ -329,11 +336,11 @@ impl Forward {
 // === impl Group ===
 
 impl Group {
-    /// The target that a client had, if it is still well.
+    /// Returns the target in the client's stickiness cookie, if that target is still healthy.
     fn known(&self, headers: &HeaderMap) -> Option<Arc<Target>> {
         let stickiness = self.stickiness.as_ref()?;
         let name = if stickiness.cookie.is_empty() { cookie::TARGET } else { cookie::APPLICATION };
-        // The cookie of the application ends the session when it goes.
+        // The sticky session ends when the client stops sending the application's cookie.
         if !stickiness.cookie.is_empty() && cookie::sent(headers, &stickiness.cookie).next().is_none() {
             return None;
         }

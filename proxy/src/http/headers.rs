@@ -1,4 +1,5 @@
-//! The heads of requests and answers on their way. Source: RFC 9110 section 7.6, and ELB's user guide for what is added.
+//! Rewrites the headers of forwarded requests and responses. Source: RFC 9110 section 7.6, and the ELB user guide for
+//! the added headers.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 
@@ -20,7 +21,8 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 
-/// What is between two neighbours, whether or not `Connection` names it. `Transfer-Encoding` follows from the body.
+/// Headers that are never forwarded, whether or not `Connection` lists them. `Transfer-Encoding` is derived again from
+/// the body.
 const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -30,15 +32,15 @@ const HOP_BY_HOP: [HeaderName; 6] = [
     header::UPGRADE,
 ];
 
-/// Ports that a host is named without.
+/// Default ports, which are omitted from the Host header.
 const IMPLIED_PORTS: [u16; 2] = [80, 443];
 
-/// Where a request came in, and from whom.
+/// The local and remote addresses of the connection that a request arrived on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
     pub(crate) at: SocketAddrV4,
     pub(crate) peer: SocketAddr,
-    /// Over TLS.
+    /// Whether the client connected over TLS.
     pub(crate) is_secure: bool,
 }
 
@@ -54,10 +56,11 @@ impl Origin {
     }
 }
 
-/// What a client asks to go on with after its request, such as `websocket`.
+/// Returns the protocol that a request asks to upgrade to, such as `websocket`. Upgrades to protocols that carry HTTP
+/// are ignored.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let asks = list(headers, header::CONNECTION).any(|name| name.eq_ignore_ascii_case(b"upgrade"));
-    // After these upgrades the client would send further HTTP requests that no rule sees.
+    // Ignore upgrades to protocols that carry HTTP, because the client could then send requests that bypass the rules.
     let carries_http = |to: &[u8]| {
         let name = to.split(|byte| *byte == b'/').next().unwrap_or_default();
         ["h2c", "h2", "http", "tls"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
@@ -68,20 +71,20 @@ pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
         .cloned()
 }
 
-/// Whether a request is native gRPC. gRPC-Web is not: it needs no trailers.
+/// Returns whether a request is native gRPC. gRPC-Web does not count, because it needs no trailers.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let rest =
         headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
     matches!(rest, Some([] | [b'+' | b';' | b' ', ..]))
 }
 
-/// The elements of a comma-separated header.
+/// Returns the elements of a comma-separated header.
 fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-/// The head of a client's request as its target gets it.
+/// Builds the request head that is sent to the target from the client's request head.
 pub(crate) fn to_target(
     given: &Parts,
     origin: Origin,
@@ -103,9 +106,10 @@ pub(crate) fn to_target(
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         parts.headers.insert(header::UPGRADE, to);
     }
-    // It was answered when the body was asked for.
+    // hyper sends `100 Continue` itself when the body is first read.
     parts.headers.remove(header::EXPECT);
-    // The target gets the one host that the rules saw. HTTP/1.0 clients may send none, but HTTP/1.1 requires it.
+    // Forward only the host that the rules matched against. HTTP/1.0 clients may send no host, but HTTP/1.1 requires
+    // one.
     let host = match (host(given), given.headers.get(header::HOST)) {
         (b"", _) => HeaderValue::try_from(origin.at.ip().to_string()),
         (host, Some(same)) if same == host => Ok(same.clone()),
@@ -137,7 +141,7 @@ pub(crate) fn to_target(
     Ok(parts)
 }
 
-/// HTTP/2 has the host in the target of a request.
+/// Converts a request head to HTTP/2, which carries the host in the URI instead of the Host header.
 fn make_http2(parts: &mut Parts, scheme: Scheme, wants_trailers: bool) -> Option<()> {
     let host = parts.headers.remove(header::HOST);
     let host = host.as_ref().map_or(&b"localhost"[..], HeaderValue::as_bytes);
@@ -150,7 +154,8 @@ fn make_http2(parts: &mut Parts, scheme: Scheme, wants_trailers: bool) -> Option
     Some(())
 }
 
-/// HTTP/2 may say cookies one by one, which older servers do not expect. Source: RFC 9113 section 8.2.3.
+/// Joins Cookie headers into one. HTTP/2 clients may send each cookie separately, which older servers do not expect.
+/// Source: RFC 9113 section 8.2.3.
 fn join_cookies(headers: &mut HeaderMap) {
     if headers.get_all(header::COOKIE).iter().nth(1).is_none() {
         return;
@@ -161,7 +166,7 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Adds a trace id, by which the request is found in the logs of every service that had it.
+/// Adds a trace id, which identifies the request in the logs of every service that handles it.
 pub(crate) fn trace(headers: &mut HeaderMap, clock: &Clock, entropy: &Entropy) {
     let seconds = u32::try_from(clock.unix_ms() / 1_000).unwrap_or(0);
     let mut id = *b"Root=1-00000000-000000000000000000000000";
@@ -194,16 +199,17 @@ fn write_hex(digits: &mut [u8], mut number: u128) {
     }
 }
 
-/// Makes the head of a target's answer that of one to a client.
+/// Removes the headers of a target's response that must not be forwarded to the client.
 pub(crate) fn to_client(headers: &mut HeaderMap) {
-    // The body was read by its Transfer-Encoding. Source: RFC 9112, section 6.3.
+    // Transfer-Encoding overrides Content-Length, so the length may be wrong. Source: RFC 9112, section 6.3.
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
     strip(headers);
 }
 
-/// What all answers of a listener have, and what none has.
+/// Applies the listener's settings to a response: removes the Server header if configured, and sets the fixed response
+/// headers.
 pub(crate) fn finish(headers: &mut HeaderMap, settings: &HttpSettings) {
     if settings.hides_server {
         headers.remove(header::SERVER);
@@ -219,7 +225,7 @@ fn strip(headers: &mut HeaderMap) {
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
         return;
     }
-    // Those that are said most often go anyway, or name no header.
+    // The most common `Connection` options need no parsing: they are removed anyway, or are not header names.
     let is_usual = |name: &[u8]| {
         ["close", "keep-alive", "upgrade"].iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
     };
@@ -232,7 +238,8 @@ fn strip(headers: &mut HeaderMap) {
     }
 }
 
-/// Leaves out headers that servers read in different ways.
+/// Removes headers whose names contain anything other than letters, digits and hyphens, because servers interpret them
+/// inconsistently.
 fn drop_invalid(headers: &mut HeaderMap) {
     let is_valid =
         |name: &&HeaderName| name.as_str().bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
@@ -242,7 +249,7 @@ fn drop_invalid(headers: &mut HeaderMap) {
     }
 }
 
-/// The host with the port that the client came to, unless that goes without saying.
+/// Appends the listener's port to a Host header that has none. On ports 80 and 443, removes the port instead.
 fn name_port(headers: &mut HeaderMap, port: u16) {
     let Some(host) = headers.get(header::HOST) else { return };
     let (given, bare) = (host.as_bytes(), without_port(host.as_bytes()));
@@ -258,7 +265,7 @@ fn name_port(headers: &mut HeaderMap, port: u16) {
     }
 }
 
-/// The addresses that a request came by, its client's at the end.
+/// Returns the X-Forwarded-For value with the client's address appended. Fails if the request has made too many hops.
 fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderValue, Fault> {
     let mut way: Vec<u8> = Vec::with_capacity(32);
     for value in headers.get_all(FORWARDED_FOR) {

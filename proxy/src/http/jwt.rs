@@ -1,5 +1,5 @@
-//! What a request has to prove before a rule does anything with it: a JSON web token, signed by whom the rule names. Source: ELB user guide,
-//! "Verify JWTs using an Application Load Balancer", and RFC 7519.
+//! JWT validation: before a rule's action runs, the request must carry a token that the rule's issuer signed. Source:
+//! ELB user guide, "Verify JWTs using an Application Load Balancer", and RFC 7519.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use serde_json::Value;
 
 use crate::http::response::Fault;
 
-/// How far the clock of whoever signs and this one may be apart.
+/// The allowed clock skew between the token's issuer and this proxy, in seconds.
 const LEEWAY_S: i64 = 60;
 
-/// See the module.
+/// The JWT validation of one rule.
 #[derive(Debug)]
 pub(crate) struct Guard {
     told: wire::Token,
-    /// Nothing as long as no controller has them.
+    /// The issuer's keys. `None` until a controller has fetched them.
     keys: Option<Arc<KeySet>>,
 }
 
-/// Keys that tokens are signed with.
+/// The public keys that verify an issuer's tokens.
 #[derive(Debug)]
 pub(crate) struct KeySet {
     text: String,
@@ -36,18 +36,19 @@ pub(crate) struct KeySet {
 // === impl KeySet ===
 
 impl KeySet {
-    /// Those of a set in JSON; those that cannot be used are left out.
+    /// Parses a JSON Web Key Set. Unusable keys are skipped.
     pub(crate) fn new(text: &str) -> Self {
         let keys = jwt::KeySet::parse(text.as_bytes()).unwrap_or_default();
         Self { text: text.to_owned(), keys, is_stale: AtomicBool::new(false) }
     }
 
-    /// Whether it was made of this.
+    /// Returns whether the key set was parsed from `text`.
     pub(crate) fn is(&self, text: &str) -> bool {
         self.text == text
     }
 
-    /// Whether it has failed to verify a token since the last call, so that the provider may have a newer key.
+    /// Returns whether the key set has failed to verify a token since the last call, which suggests that the provider
+    /// has a newer key.
     pub(crate) fn take_stale(&self) -> bool {
         self.is_stale.swap(false, Ordering::Relaxed)
     }
@@ -60,12 +61,12 @@ impl Guard {
         Self { told: told.clone(), keys: all.get(&told.key_set).cloned() }
     }
 
-    /// Whether both accept the same tokens.
+    /// Returns whether both validators accept the same tokens.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.told == other.told
     }
 
-    /// Lets a request pass that has what it needs at this second.
+    /// Checks that a request has a bearer token that is valid at `now`, in Unix seconds.
     pub(crate) fn check(&self, headers: &HeaderMap, now: i64) -> Result<(), Fault> {
         let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (scheme, token) = said.split_once(' ').ok_or(Fault::Unproven)?;

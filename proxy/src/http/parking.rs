@@ -1,4 +1,5 @@
-//! A client connection while hyper serves it. When it is idle it returns to the relay, where it holds no buffers.
+//! A client connection while hyper serves it. Once idle, the connection returns to the relay, where it holds no
+//! buffers.
 
 use std::io;
 use std::pin::Pin;
@@ -12,12 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::http::escape::Escaper;
 use crate::transport::socket::Stream;
 
-/// An end of which it is known whether everything that was written is on its way, and to which bytes can be given back.
+/// A client stream that tracks whether all writes have been flushed, and that can replay bytes which were already read.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) end: Stream,
     pub(crate) unread: Bytes,
-    /// Has already seen `unread`.
+    /// The escaper for new input. It has already processed `unread`.
     pub(crate) escaper: Escaper,
     pub(crate) is_flushed: Arc<AtomicBool>,
 }

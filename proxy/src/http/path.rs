@@ -1,17 +1,17 @@
-//! The path of a request as rules see it: normalised by RFC 3986, section 6.2.2, and in the looser ways in which common servers read it.
+//! Normalises request paths for rule matching: as in RFC 3986, section 6.2.2, and in the looser ways that common
+//! servers use.
 
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode;
 
-/// A normalised path.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Normalised {
     pub(crate) path: Vec<u8>,
     pub(crate) had_dot_segments: bool,
 }
 
-/// Whether every reading leaves the path as it is. True for most requests.
+/// Returns whether no form of normalisation would change the path. This is true for most requests.
 pub(crate) fn is_plain(path: &[u8]) -> bool {
     let is_special = |pair: &[u8]| matches!(pair, [_, b'%' | b';' | b'\\'] | [b'/', b'/' | b'.']);
     !path.starts_with(b"/") || !path.windows(2).any(is_special)
@@ -22,8 +22,8 @@ pub(crate) fn normalise(path: &[u8]) -> Normalised {
     remove_dot_segments(&decode_unreserved(path))
 }
 
-/// How servers that go beyond the RFC read a path. nginx decodes everything and merges slashes, servlet containers also drop `;parameters`,
-/// and IIS and WHATWG parsers read a backslash as a slash.
+/// Returns the path as servers that go beyond the RFC interpret it. nginx decodes everything and merges slashes,
+/// servlet containers also drop `;parameters`, and IIS and WHATWG parsers treat a backslash as a slash.
 pub(crate) fn loose_readings(path: &[u8]) -> [Normalised; 3] {
     let decode = |path: &[u8]| percent_decode(path).collect::<Vec<u8>>();
     let segments = path.split(|byte| *byte == b'/');
@@ -36,7 +36,8 @@ pub(crate) fn loose_readings(path: &[u8]) -> [Normalised; 3] {
     })
 }
 
-/// Decodes escapes that mean the same as their character. A stray `%` is escaped, so that decoding forms no new escape.
+/// Decodes the percent-escapes of unreserved characters. A stray `%` is escaped, so that decoding cannot form a new
+/// escape.
 pub(crate) fn decode_unreserved(text: &[u8]) -> Cow<'_, [u8]> {
     if !text.contains(&b'%') {
         return Cow::Borrowed(text);

@@ -1,4 +1,4 @@
-//! Patterns of conditions and blocks of addresses, ready to be asked.
+//! Compiled patterns and CIDR blocks for rule conditions.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,31 +8,31 @@ use tracing::warn;
 
 use crate::limits::EXPRESSION_BYTES;
 
-/// Whether a text is as any of these say.
+/// A set of compiled patterns. A text matches if any pattern matches.
 #[derive(Debug, Default)]
 pub(crate) struct Patterns(Vec<Regex>);
 
-/// Whether the case of letters counts.
+/// Whether matching is case-sensitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Case {
     Counts,
     Ignored,
 }
 
-/// Neighbouring addresses: the first, and how many leading bits they share.
+/// An IPv4 CIDR block: the network bits, shifted right, and the number of host bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Block(u32, u32);
 
 // === impl Patterns ===
 
 impl Patterns {
-    /// Patterns with `*` for any text and `?` for any character, and regular expressions.
+    /// Compiles wildcard patterns, in which `*` matches any text and `?` any one character, and regular expressions.
     pub(crate) fn new(patterns: &[String], expressions: &[String], case: Case) -> Self {
         let fixed = patterns.iter().map(|pattern| wildcards(pattern, Escape::Nothing));
         Self(fixed.chain(expressions.iter().cloned()).filter_map(|one| expression(&one, case)).collect())
     }
 
-    /// One pattern in which a backslash comes before a sign that is meant.
+    /// Compiles one wildcard pattern in which a backslash makes the next character literal.
     pub(crate) fn escaped(pattern: &str, case: Case) -> Self {
         Self(expression(&wildcards(pattern, Escape::Backslash), case).into_iter().collect())
     }
@@ -42,14 +42,14 @@ impl Patterns {
     }
 }
 
-/// What is before a sign that stands for itself.
+/// The escape character of a wildcard pattern, if it has one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Escape {
     Nothing,
     Backslash,
 }
 
-/// The regular expression of a pattern.
+/// Translates a wildcard pattern into a regular expression.
 fn wildcards(pattern: &str, escape: Escape) -> String {
     let mut text = String::from("(?s-u)^");
     let mut chars = pattern.chars();
@@ -68,7 +68,8 @@ fn wildcards(pattern: &str, escape: Escape) -> String {
     text
 }
 
-/// Controllers let nothing through that cannot be read; what comes all the same fits nothing.
+/// Compiles a regular expression. Controllers reject invalid expressions. If one arrives anyway, it is logged and
+/// matches nothing.
 pub(crate) fn expression(text: &str, case: Case) -> Option<Regex> {
     let mut builder = RegexBuilder::new(text);
     builder.case_insensitive(case == Case::Ignored).size_limit(EXPRESSION_BYTES);
@@ -80,7 +81,8 @@ pub(crate) fn expression(text: &str, case: Case) -> Option<Regex> {
         .ok()
 }
 
-/// What takes the place of a match: `$1` is what the first group found, whatever comes behind it.
+/// Converts a rewrite's replacement to the syntax of the regex crate. `$1` is the first capture group whatever follows
+/// it, and any other `$` is literal.
 pub(crate) fn replacement(text: &str) -> String {
     let (mut read, mut chars) = (String::new(), text.chars().peekable());
     while let Some(char) = chars.next() {
@@ -99,7 +101,7 @@ pub(crate) fn replacement(text: &str) -> String {
 // === impl Block ===
 
 impl Block {
-    /// Those that share so many leading bits with an address.
+    /// Creates the CIDR block `address/prefix`.
     pub(crate) const fn new(address: Ipv4Addr, prefix: u32) -> Self {
         let shift = 32 - prefix;
         Self(if shift == 32 { 0 } else { address.to_bits() >> shift }, shift)

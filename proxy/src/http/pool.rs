@@ -1,4 +1,5 @@
-//! The open connections to one target. Each thread has its own, and each connection closes after the listener's idle timeout.
+//! The connection pool of one target. Each thread has separate connections, and each connection closes after the
+//! listener's idle timeout.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::http::upstream::{Connection, Sender};
 use crate::limits::{IDLE_CONNECTIONS, POOL_SWEEP};
 use crate::threads::{PLACES, place};
 
-/// See the module. An HTTP/1.1 connection is here between requests, an HTTP/2 connection also while it carries some.
+/// The pooled connections to one target. An HTTP/1.1 connection is pooled only between requests, and an HTTP/2
+/// connection also while it carries requests.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     by_thread: [Mutex<Vec<Entry>>; PLACES],
@@ -30,18 +32,20 @@ struct Entry {
 /// Which pooled connections a request may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reuse {
-    /// The request can be repeated if the target has just closed the connection.
+    /// Any connection, because the request can be retried if the target has just closed it.
     Any,
-    /// It cannot, so the runtime first gets a chance to notice a close.
+    /// The request cannot be retried, so the runtime first gets a chance to notice that the target closed the
+    /// connection.
     Checked,
-    /// It is the last attempt, which must not fail on another connection that the target has closed.
+    /// No pooled connection: this is the last attempt, and it must not fail on another connection that the target has
+    /// closed.
     Never,
 }
 
 // === impl Pool ===
 
 impl Pool {
-    /// A connection with room for another request.
+    /// Takes a pooled connection that has capacity for another request.
     fn take(&self, sender: Sender) -> Option<Connection> {
         let (mut entries, now) = (self.by_thread[place()].lock(), Instant::now());
         let at = entries
@@ -70,7 +74,7 @@ impl Pool {
         self.by_thread.iter().for_each(|entries| entries.lock().clear());
     }
 
-    /// Removes expired and closed connections until it is dropped. An empty pool runs no timer.
+    /// Removes expired and closed connections until the future is dropped. An empty pool runs no timer.
     pub(crate) async fn sweep(&self) {
         loop {
             if self.by_thread.iter().all(|entries| entries.lock().is_empty()) {
@@ -88,7 +92,7 @@ impl Pool {
 // === impl Target ===
 
 impl Target {
-    /// A connection, and whether it has had a request before.
+    /// Returns a pooled or new connection to the target, and whether the connection is being reused.
     pub(crate) async fn connect(
         &self,
         connections: &Shutdown,
@@ -105,7 +109,7 @@ impl Target {
                 return Ok((kept, true));
             }
         }
-        // Boxed: most requests find one in the pool, and should not carry this with them.
+        // Opening a connection is boxed: most requests find one in the pool, and their futures should stay small.
         let is_judged = self.judge.is_some();
         let kind = (self.check.protocol(), &self.way, is_judged);
         let made = Box::pin(Connection::open(self.address, kind, sender, connections)).await;

@@ -1,7 +1,9 @@
-//! HTTP/1.1 without hyper, for ordinary requests: one task reads the request, writes it to the target and copies the response (ADR 58).
+//! The relay: a fast path that serves ordinary HTTP/1.1 requests without hyper. One task reads the request, writes it
+//! to the target and copies the response (ADR 58).
 //!
-//! The relay only parses and writes. Rules, headers, retries and timeouts are decided in `forward`, as for hyper. It rejects no request: whatever
-//! is unusual, invalid or incomplete goes to hyper unchanged. `fuzz::relay` checks that both produce the same messages.
+//! The relay only parses and writes. Rules, headers, retries and timeouts are decided in `forward`, as for hyper. It
+//! rejects no request: unusual, invalid or incomplete requests go to hyper unchanged. `fuzz::relay` checks that both
+//! produce the same messages.
 
 pub(crate) mod body;
 pub(crate) mod client;
@@ -20,11 +22,12 @@ use crate::limits::READ_BYTES;
 use crate::transport::socket::Stream;
 
 thread_local! {
-    /// All connections of a thread read into this, so one that waits holds no buffer.
+    /// The read buffer that all connections of a thread share, so that a waiting connection holds no buffer.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// Reads at most `limit` bytes and appends them to `unread`. Returns their number, which is 0 at the end of the stream.
+/// Reads at most `limit` bytes and appends them to `unread`. Returns the number of bytes read, which is 0 at the end of
+/// the stream.
 fn poll_append(
     stream: &mut Stream,
     context: &mut Context<'_>,

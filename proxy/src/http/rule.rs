@@ -1,4 +1,4 @@
-//! Rules: which requests one is about, and what is done with them.
+//! Listener rules: the conditions that match requests, and the actions for matching requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,18 +16,19 @@ use crate::http::path::{self, decode_unreserved};
 use crate::http::pattern::{Block, Case, Patterns, expression, replacement};
 use crate::http::response::Fault;
 
-/// See the module.
+/// A compiled listener rule.
 #[derive(Debug)]
 pub(crate) struct Rule {
     pub(crate) matcher: Arc<Matcher>,
     pub(crate) action: Action,
-    /// Which one it is, in access logs.
+    /// Identifies the rule in access logs.
     pub(crate) priority: u32,
-    /// What a request has to prove first.
+    /// The JWT validation that a request must pass before the action runs.
     pub(crate) guard: Option<Guard>,
 }
 
-/// Which requests a rule is about, and what it makes of them. It is costly to make, and stays the same over tables.
+/// The compiled conditions and rewrites of a rule. Compiling is expensive, so a matcher is reused across versions of
+/// the routing table.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     tests: Vec<Test>,
@@ -35,7 +36,7 @@ pub(crate) struct Matcher {
     url: Vec<(Regex, String)>,
 }
 
-/// What is done with a request.
+/// The action of a rule.
 #[derive(Debug)]
 pub(crate) enum Action {
     Forward(Forward),
@@ -43,14 +44,14 @@ pub(crate) enum Action {
     Reply(wire::Reply),
 }
 
-/// The groups between which requests are divided, and how long a client stays with its group.
+/// A forward action: the weighted target groups, and how long a client sticks to its group.
 #[derive(Debug, Default)]
 pub(crate) struct Forward {
     pub(crate) shares: Vec<(Arc<Group>, u64)>,
     pub(crate) sticky_s: u32,
 }
 
-/// A condition.
+/// A compiled rule condition.
 #[derive(Debug)]
 enum Test {
     Host(Patterns),
@@ -59,27 +60,28 @@ enum Test {
     Method(Vec<String>),
     Source(Vec<Block>),
     Query(Vec<(Option<Patterns>, Patterns)>),
-    /// Nothing that this proxy knows: it never holds.
+    /// A condition that this proxy does not support. It never matches.
     Unknown,
 }
 
-/// The host that a request is for, as its client wrote it: that of the target comes before the header.
+/// Returns the host of a request as the client wrote it. The URI's authority takes precedence over the Host header.
 pub(crate) fn host(head: &Parts) -> &[u8] {
     let named =
         head.uri.authority().and_then(|authority| authority.as_str().rsplit('@').next()).map(str::as_bytes);
     named.or_else(|| head.headers.get(header::HOST).map(HeaderValue::as_bytes)).unwrap_or_default()
 }
 
-/// A host without its port.
+/// Strips the port from a host, if it has one.
 pub(crate) fn without_port(host: &[u8]) -> &[u8] {
     let port = host.iter().rposition(|byte| *byte == b':');
     let is_port = |at: &usize| host[at + 1..].iter().all(u8::is_ascii_digit);
     port.filter(is_port).map_or(host, |at| &host[..at])
 }
 
-/// The first rule that matches a request's normalised path.
+/// Returns the first rule that matches a request's normalised path.
 ///
-/// A target may read the path more loosely than the RFC does. If such a reading matches a rule that blocks or authenticates, that rule applies.
+/// A target may interpret the path more loosely than the RFC does. If such an interpretation matches a rule that blocks
+/// or authenticates, that rule applies.
 pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> Result<&'a Rule, Fault> {
     let first = |head: &Parts, path: &[u8]| rules.iter().position(|rule| rule.matcher.fits(head, path, peer));
     let given = head.uri.path().as_bytes();
@@ -91,7 +93,8 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
     let strict = first(head, &normal.path).ok_or(Fault::NoTarget)?;
     let mut chosen = &rules[strict];
     for loose in path::loose_readings(&normal.path) {
-        // A later rule counts only if the path climbs out of the matched one: `/projects/a%2Fb` may well match a rule in that form alone.
+        // A later rule applies only if the loose path has dot segments, which can escape the matched path.
+        // `/projects/a%2Fb` may legitimately match a rule only in its encoded form.
         let Some(at) = first(head, &loose.path).filter(|at| *at < strict || loose.had_dot_segments) else {
             continue;
         };
@@ -106,7 +109,7 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
             _ => chosen = other,
         }
     }
-    // Otherwise the path is forwarded as it was sent, which keeps signed URLs valid.
+    // Replace the path only when necessary. Forwarding it as the client sent it keeps signed URLs valid.
     if normal.had_dot_segments || !chosen.matcher.url.is_empty() {
         head.uri = with_path(&head.uri, normal.path).ok_or(Fault::AmbiguousPath)?;
     }
@@ -139,12 +142,12 @@ impl Matcher {
         }
     }
 
-    /// Whether all conditions hold for a request.
+    /// Returns whether all conditions match a request.
     pub(crate) fn fits(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
         self.tests.iter().all(|test| test.holds(head, path, peer))
     }
 
-    /// Makes of a request what its target is to get. Nothing where that would be no request.
+    /// Applies the rule's host and URL rewrites to a request. Returns `None` if the result is not a valid request.
     pub(crate) fn rewrite(&self, head: &mut Parts) -> Option<()> {
         for (expression, with) in &self.host {
             let host = host(head);
@@ -193,7 +196,7 @@ impl Test {
         match self {
             Self::Host(patterns) => {
                 let name = without_port(host(head));
-                // A fully qualified name is the same host.
+                // A name with a trailing dot is the same host.
                 patterns.fit(name) || name.strip_suffix(b".").is_some_and(|name| patterns.fit(name))
             }
             Self::Path(patterns) => patterns.fit(path),
@@ -214,7 +217,7 @@ impl Test {
                     let (key, value) = said.split_once('=').unwrap_or((said, ""));
                     pairs.iter().any(|(name, patterns)| match name {
                         Some(name) => name.fit(key.as_bytes()) && patterns.fit(value.as_bytes()),
-                        // Without a key it may be either.
+                        // Without a key, the pattern may match either the value or the whole `key=value` parameter.
                         None => patterns.fit(value.as_bytes()) || patterns.fit(said.as_bytes()),
                     })
                 })

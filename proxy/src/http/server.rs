@@ -1,4 +1,4 @@
-//! One client: what it says on its connection, in either version of HTTP, over TLS or in the clear.
+//! Serves one client connection: HTTP/1.1 or HTTP/2, over TLS or in plaintext.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -46,41 +46,43 @@ use crate::transport::socket::Stream;
 use crate::transport::tcp;
 use crate::transport::timeout::{Pace, Upload};
 
-/// What holds for all requests of a connection.
+/// The state that all requests of a client connection share.
 struct Client {
     traffic: Traffic,
     origin: Origin,
-    /// For the access log, if there is one.
+    /// The connection's access log fields. `None` if access logging is disabled.
     visit: Option<Arc<Visit>>,
     began: Instant,
-    /// How old the connection may become.
+    /// The maximum age of the connection. `None` means unlimited.
     lifetime: Option<Duration>,
     idle_timeout: Duration,
-    /// How many requests are under way, and when the last began or ended.
+    /// The number of requests in flight. `pace` tracks when the last request began or ended.
     requests: Arc<AtomicUsize>,
     pace: Pace,
     has_asked: AtomicBool,
-    /// Whether nothing is left to be read of the last request. Of one with a body that is not known.
+    /// Whether the last request has been read completely. Always false for a request with a body, where this is
+    /// unknown.
     is_read: AtomicBool,
     is_flushed: Arc<AtomicBool>,
     scope: Shutdown,
 }
 
-/// A request, until its answer has been sent or its client has lost interest.
+/// A guard that counts a request as in flight until its response has been sent or the client has cancelled it.
 #[derive(Debug)]
 pub(crate) struct UnderWay(Arc<AtomicUsize>, Pace);
 
-/// Serves an HTTP connection whose version is known.
+/// The future that serves a connection once its HTTP version is known.
 type Serving = BoxFuture<'static, io::Result<()>>;
 
-/// Serves a client until one of both has had enough. What goes wrong on a connection is the client's affair, and is told at debug.
+/// Serves a client until either side closes the connection. Errors on the connection affect only that client, and are
+/// logged at debug level.
 pub(crate) async fn serve(
     traffic: Traffic,
     (at, peer): (SocketAddrV4, SocketAddr),
     (stream, _seat): (std::net::TcpStream, Seat),
     scope: Shutdown,
 ) -> Result<(), io::Error> {
-    // Boxed, as are all below: an idle connection holds no room for what it was or may become.
+    // This future and those below are boxed, so that an idle connection does not reserve memory for its other phases.
     let Some(serving) = Box::pin(open(traffic, (at, peer), stream, scope)).await? else { return Ok(()) };
     if let Err(error) = serving.await {
         debug!(%peer, %error, "a client's connection ended");
@@ -88,14 +90,15 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// HTTP/1.1 settings for clients.
+/// Returns hyper's HTTP/1.1 settings for client connections.
 pub(crate) fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder.max_buf_size(limits::HEAD_BYTES).max_headers(limits::HEADERS).preserve_header_case(true);
     builder
 }
 
-/// Prepares an HTTP connection. Any other is served to its end.
+/// Sets up an HTTP connection and returns the future that serves it. TCP and tunnel connections are served to
+/// completion here, and return `None`.
 async fn open(
     traffic: Traffic,
     (at, peer): (SocketAddrV4, SocketAddr),
@@ -113,7 +116,8 @@ async fn open(
         Box::pin(tcp::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
         return Ok(None);
     }
-    // Ends a download that the client has stopped reading. An idle timeout beyond the option's range means none.
+    // Ends a download that the client has stopped reading. An idle timeout that is too large for the socket option
+    // disables it.
     let stalled_ms = i32::try_from(listener.idle_timeout().as_millis()).unwrap_or(0);
     setsockopt(&stream, TcpUserTimeout, &stalled_ms.unsigned_abs())?;
     let lifetime = Duration::from_secs(listener.http.client_keep_alive_s.into());
@@ -153,7 +157,8 @@ impl Client {
         self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
         let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
-        // Only hyper can repeat how it found the header names of HTTP/1 spelled.
+        // The relay sends only HTTP/2 requests here, because only hyper can reproduce the header spelling of an HTTP/1
+        // request that it parsed.
         let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
         let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
         let (head, body) = request.into_parts();
@@ -169,7 +174,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Responds to the request that has started to arrive. `None` if it is left to hyper.
+    /// Responds to the request that has started to arrive. Returns `None` if the request is left to hyper.
     async fn relay(&self, peer: &mut Peer) -> io::Result<Option<After>> {
         let Some(request) = peer.request().await? else { return Ok(None) };
         self.has_asked.store(true, Ordering::Relaxed);
@@ -223,7 +228,7 @@ impl Client {
         }
     }
 
-    /// Service Connect clients use HTTP/2 without TLS, so only their first bytes show the version.
+    /// Detects the HTTP version from the first bytes, because Service Connect clients may use HTTP/2 without TLS.
     async fn either_version(self, stream: TcpStream) -> Option<Serving> {
         const PREFACE: &[u8] = b"PRI ";
         let detecting = async {
@@ -246,7 +251,7 @@ impl Client {
         }
     }
 
-    /// Whether the current response is the last of an HTTP/1 connection.
+    /// Returns whether the current response must be the last on an HTTP/1 connection.
     fn must_close(&self) -> bool {
         self.lifetime.is_some_and(|lifetime| self.began.elapsed() >= lifetime)
             || self.scope.token().is_cancelled()
@@ -257,10 +262,10 @@ impl Client {
         Box::pin(Arc::new(self).http1(stream))
     }
 
-    /// This future is most of what an idle connection costs.
+    /// Serves an HTTP/1 connection. The size of this future is most of the memory that an idle connection uses.
     async fn http1(self: Arc<Self>, stream: Stream) -> io::Result<()> {
         let mut peer = Peer { stream, unread: Bytes::new() };
-        // The timer is moved when it fires, and not for every request.
+        // The timer is reset only when it fires, not for every request.
         let mut idle = pin!(sleep_until(self.pace.until()));
         let (mut cancelled, mut is_ending) = (pin!(self.scope.token().cancelled()), false);
         loop {
@@ -273,7 +278,7 @@ impl Client {
                 }
                 if !is_ending && cancelled.as_mut().poll(context).is_ready() {
                     is_ending = true;
-                    // A client that has only just connected has a request on its way.
+                    // At shutdown, a client that has just connected gets time to send its first request.
                     idle.as_mut().reset(Instant::now() + limits::FIRST_REQUEST);
                 }
                 if is_ending && self.has_asked.load(Ordering::Relaxed) {
@@ -302,7 +307,8 @@ impl Client {
         peer.stream.shutdown().await
     }
 
-    /// Lets hyper serve the connection until it ends, or is idle between two requests.
+    /// Lets hyper serve the connection. Returns the connection once it is idle between requests, or `None` if it has
+    /// ended.
     async fn by_hyper(self: Arc<Self>, peer: Peer) -> Result<Option<Peer>, hyper::Error> {
         let mut escaper = Escaper::default();
         let unread = escaper.feed(&peer.unread).map_or(peer.unread, Bytes::from);
@@ -312,11 +318,12 @@ impl Client {
         if known.unread.is_empty() {
             return Ok(Some(Peer { stream: known.end, unread: Bytes::new() }));
         }
-        // A client that has begun a request and does not go on must run into hyper's timeout.
+        // A request has partly arrived. Stay with hyper, so that its header timeout applies if the client stalls.
         self.converse(known, false).await.map(|_| None)
     }
 
-    /// Answers requests until the connection ends, or until it is quiet: then it is given back.
+    /// Serves requests with hyper until the connection ends. If `may_rest` is set, returns the stream once the
+    /// connection is idle.
     async fn converse(self: Arc<Self>, known: Known, may_rest: bool) -> Result<Option<Known>, hyper::Error> {
         let client = self;
         let service = service_fn(|request| Box::pin(Arc::clone(&client).answer(request)));
@@ -325,11 +332,11 @@ impl Client {
         let mut connection = builder.serve_connection(TokioIo::new(known), service).with_upgrades();
         tokio::select! {
             biased;
-            // Cancel-safe: it is polled in place, and goes on below.
+            // Cancel-safe: the connection is polled by reference, and is resumed below.
             ended = &mut connection => return ended.map(|()| None),
             // Cancel-safe: the token stays cancelled.
             () = client.scope.token().cancelled() => {}
-            // Cancel-safe: it is looked again.
+            // Cancel-safe: `until_quiet` only reads state, and holds none.
             () = client.until_quiet(), if may_rest => {
                 let parts = connection.into_parts();
                 return Ok(parts.map(|parts| {
@@ -341,7 +348,8 @@ impl Client {
             }
         }
         let mut connection = pin!(connection);
-        // Whoever has only just come has a request on its way, and would be sent off without an answer.
+        // A client that has just connected is about to send a request, and an immediate shutdown would leave it without
+        // a response.
         if !client.has_asked.load(Ordering::Relaxed)
             && let Ok(ended) = timeout(limits::FIRST_REQUEST, connection.as_mut()).await
         {
@@ -351,7 +359,8 @@ impl Client {
         connection.await.map(|()| None)
     }
 
-    /// Returns once a request has been answered to its last byte, nothing is left of it, and nobody has said anything for a while.
+    /// Waits until the last request has been read, its response has been flushed, and the connection has been idle for
+    /// a while.
     async fn until_quiet(&self) {
         loop {
             sleep(limits::QUIET).await;
@@ -388,20 +397,21 @@ impl Client {
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
         tokio::select! {
             biased;
-            // Cancel-safe: it is polled in place, and goes on below.
+            // Cancel-safe: the connection is polled by reference, and is resumed below.
             ended = client.until_idle(connection.as_mut()) => if let Some(ended) = ended {
                 return ended;
             },
             // Cancel-safe: the token stays cancelled.
             () = client.scope.token().cancelled() => {}
-            // Cancel-safe: it is over once.
+            // Cancel-safe: the deadline is fixed.
             () = client.until_old() => {}
         }
         connection.as_mut().graceful_shutdown();
         connection.await
     }
 
-    /// The end of a connection; nothing once no request has been under way for too long.
+    /// Drives a connection and returns its result, or returns `None` once it has had no request in flight for the idle
+    /// timeout.
     async fn until_idle<T>(&self, mut connection: Pin<&mut impl Future<Output = T>>) -> Option<T> {
         loop {
             if let Some(ended) = self.pace.unless_idle(connection.as_mut()).await {

@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 
 use crate::transport::timeout::Pace;
 
-/// The streams that the connection has accepted during its current poll. Clones are the same.
+/// The HTTP/2 streams that the connection has accepted during its current poll. Clones share the list.
 #[derive(Clone, Default)]
 pub(crate) struct Streams(Arc<Mutex<Vec<Part>>>);
 
-/// A stream, which ends with `None`, or the connection.
+/// The future of one HTTP/2 stream, which yields `None`, or of the connection, which yields its result.
 type Part = BoxFuture<'static, Option<io::Result<()>>>;
 
 tokio::task_local! {
@@ -36,9 +36,9 @@ pub(crate) fn limit(pace: &Pace) {
 // === impl Streams ===
 
 impl Streams {
-    /// Runs a connection and its streams. Those that are left when it ends are cancelled.
+    /// Runs a connection and its streams. Streams that are still running when the connection ends are cancelled.
     pub(crate) async fn run(self, connection: BoxFuture<'static, io::Result<()>>) -> io::Result<()> {
-        // The connection queues up behind the streams that are ready, and so writes their responses together.
+        // The connection is polled after the streams that are ready, so that it writes their responses together.
         let mut parts = FuturesUnordered::from_iter([connection.map(Some).boxed()]);
         poll_fn(|context| {
             loop {

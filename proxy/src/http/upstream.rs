@@ -1,4 +1,4 @@
-//! Connections to targets, in the two versions of HTTP that they speak.
+//! HTTP/1.1 and HTTP/2 connections to targets.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -30,21 +30,20 @@ use crate::tls::upstream;
 use crate::transport::socket::{Socket, Stream};
 use crate::transport::timeout::Watched;
 
-/// A connection to a target.
 #[derive(Debug)]
 pub(crate) enum Connection {
-    /// HTTP/1.1 by the relay. No task watches it while it is idle.
+    /// An HTTP/1.1 connection that the relay drives. No task polls it while it is idle.
     Direct(Stream),
-    /// HTTP/1.1 by hyper.
+    /// An HTTP/1.1 connection that hyper drives.
     One(http1::SendRequest<Watched>),
-    /// Many at a time. Clones are the same connection.
+    /// An HTTP/2 connection, which carries many requests at once. Clones share the connection.
     Many(http2::SendRequest<Watched>, StreamLimit),
 }
 
-/// What sends a request to an HTTP/1.1 target.
+/// The implementation that sends a request to an HTTP/1.1 target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// Only for a request whose body is empty or in memory.
+    /// The relay, which supports only requests whose body is empty or in memory.
     Relay,
     Hyper,
 }
@@ -56,18 +55,19 @@ pub(crate) enum Download {
     Hyper(Incoming, Option<Connection>),
 }
 
-/// Reads the target's current limit of concurrent streams. The pool holds one clone and each request another, which counts the streams.
+/// Reads the target's current limit of concurrent HTTP/2 streams. The pool holds one clone and each request another, so
+/// the reference count gives the number of open streams.
 #[derive(Clone)]
 pub(crate) struct StreamLimit(Arc<dyn Fn() -> usize + Send + Sync>);
 
-/// Runs what a connection with HTTP/2 begins, until its scope ends.
+/// The executor for the background tasks of an HTTP/2 connection. They run until the shutdown scope ends.
 #[derive(Clone, Debug)]
 pub(crate) struct Spawner(pub(crate) Shutdown);
 
 // === impl Connection ===
 
 impl Connection {
-    /// Opens one, over TLS or in the clear.
+    /// Opens a connection to a target: in plaintext, over TLS or through an mTLS tunnel.
     pub(crate) async fn open(
         address: SocketAddr,
         (protocol, way, is_judged): (Protocol, &Way, bool),
@@ -122,7 +122,7 @@ impl Connection {
         Ok(Self::One(sender))
     }
 
-    /// Another end of the same connection, where it takes several requests at a time.
+    /// Returns another handle to an HTTP/2 connection, or `None` for HTTP/1.1.
     pub(crate) fn shared(&self) -> Option<Self> {
         match self {
             Self::Direct(_) | Self::One(_) => None,
@@ -130,7 +130,7 @@ impl Connection {
         }
     }
 
-    /// Requests in progress on a connection that is in the pool.
+    /// Returns the number of requests in flight on a pooled connection.
     pub(crate) fn streams(&self) -> usize {
         match self {
             Self::Direct(_) | Self::One(_) => 0,
@@ -138,7 +138,7 @@ impl Connection {
         }
     }
 
-    /// Whether a connection that is in the pool can start another request of this sender now.
+    /// Returns whether a pooled connection can start another request from `sender` immediately.
     pub(crate) fn has_room(&self, sender: Sender) -> bool {
         match self {
             Self::Direct(_) => sender == Sender::Relay,
@@ -167,14 +167,15 @@ impl Connection {
         }
     }
 
-    /// Waits for the head of the response. The error has the body if nothing of the request was sent.
+    /// Sends a request and waits for the head of the response. The error returns the body if no part of the request was
+    /// sent.
     pub(crate) async fn send(
         self,
         (head, spelling): (Parts, &Spelling),
         mut body: Watched,
     ) -> Result<Response<Download>, Option<Watched>> {
         let Self::Direct(stream) = self else {
-            // Boxed, so that requests of the relay do not carry its size.
+            // Boxed, so that hyper's large future does not enlarge the futures of relayed requests.
             return Box::pin(self.send_by_hyper(Request::from_parts(head, body))).await;
         };
         let request = write_request(&head, spelling, &body.take_whole());
@@ -204,7 +205,7 @@ impl Connection {
 // === impl Download ===
 
 impl Download {
-    /// The connection, for another request. Call it when the body has ended.
+    /// Takes the connection for reuse. Call this after the body has ended.
     pub(crate) fn release(&mut self) -> Option<Connection> {
         match self {
             Self::Direct(exchange) => exchange.release().map(Connection::Direct),
@@ -242,7 +243,8 @@ impl Body for Download {
     }
 }
 
-/// HTTP/1.1 settings for requests and health checks. RFC 9112, section 5, has a proxy repair these two faults of a response.
+/// Returns the HTTP/1.1 settings for requests and health checks. RFC 9112, section 5, requires a proxy to repair spaces
+/// after header names and folded headers in responses.
 pub(crate) fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
@@ -258,16 +260,17 @@ pub(crate) fn http1_builder() -> http1::Builder {
 pub(crate) fn http2_builder(scope: &Shutdown) -> http2::Builder<Spawner> {
     let mut builder = http2::Builder::new(Spawner(scope.clone()));
     builder
-        // Until the target's settings arrive.
+        // Allow one stream until the target's SETTINGS frame arrives.
         .initial_max_send_streams(1)
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
-        // Clients that stop reading must not block the other streams.
+        // The connection window covers all stream windows, so that a client that stops reading cannot block the other
+        // streams.
         .initial_connection_window_size(limits::STREAM_WINDOW_BYTES * limits::STREAMS)
         .max_header_list_size(u32::try_from(limits::HEAD_BYTES).unwrap_or(u32::MAX));
     builder
 }
 
-/// Whether targets that speak this get HTTP/2.
+/// Returns whether targets of this protocol are reached over HTTP/2.
 pub(crate) fn is_http2(protocol: Protocol) -> bool {
     matches!(protocol, Protocol::Http2 | Protocol::Grpc)
 }

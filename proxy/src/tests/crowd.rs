@@ -1,4 +1,5 @@
-//! Clients that ask for nothing, or never come to the end: the others are served, and what is too much is cut off.
+//! Tests with many clients that send nothing or never finish their request. Other clients are still served, and
+//! oversized requests are cut off.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +9,8 @@ use crate::limits::HEAD_BYTES;
 
 const CROWD: usize = 100;
 
-/// Whether a client that goes on with a head is sent off before it has said four times what it may.
+/// Returns whether a client that sends endless headers is disconnected before it has sent four times the header size
+/// limit.
 fn is_sent_off(port: u16) -> bool {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");

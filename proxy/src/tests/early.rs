@@ -1,5 +1,5 @@
-//! A target that speaks HTTP/2 and has answered before it has read everything: it says so, and the whole answer is heard. Source: RFC 9113,
-//! section 8.1.
+//! Tests an HTTP/2 target that responds before it has read the whole request, and then resets the stream. The client
+//! must still get the complete response. Source: RFC 9113, section 8.1.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,13 +12,13 @@ use super::{Server, read, start_with, table};
 
 const HEADERS: u8 = 1;
 
-/// A frame with its head: length, kind, flags and stream.
+/// Builds an HTTP/2 frame: the length, type, flags and stream id, followed by the payload.
 fn frame(kind: u8, flags: u8, stream: [u8; 4], payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("it is short").to_be_bytes();
     [&length[1..], &[kind, flags], &stream, payload].concat()
 }
 
-/// Answers each request once its head is there, and wants nothing more of it.
+/// Responds to each HTTP/2 request as soon as its headers arrive, and resets the stream to decline the body.
 fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     stream.read_exact(&mut [0; 24])?;
     stream.write_all(&frame(4, 0, [0; 4], &[]))?;
@@ -29,9 +29,9 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
         stream.read_exact(&mut vec![0; usize::try_from(length).expect("it is short")])?;
         let id = [head[5], head[6], head[7], head[8]];
         match (head[3], head[4]) {
-            // Settings are acknowledged.
+            // Acknowledge a SETTINGS frame.
             (4, 0) => stream.write_all(&frame(4, 1, [0; 4], &[]))?,
-            // `:status: 200`, the body and the end, and that no more is needed.
+            // Send `:status: 200`, the body with END_STREAM, and RST_STREAM with NO_ERROR.
             (HEADERS, _) => {
                 let answer =
                     [frame(HEADERS, 4, id, &[0x88]), frame(0, 1, id, b"whole"), frame(3, 0, id, &[0; 4])];

@@ -1,4 +1,5 @@
-//! Requests that two servers would read in different ways. None may reach a target such that what follows looks like another one.
+//! Request smuggling tests: requests whose framing two servers could interpret differently. None may reach a target in
+//! a form where the following bytes look like another request.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::{PATIENCE, Server, start};
 
-/// A server that keeps all that it is told, and answers once its client waits.
+/// Starts a server that records all bytes it receives, and responds once the client pauses.
 fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let heard = Arc::new(Mutex::new(Vec::new()));
@@ -20,7 +21,7 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
         for mut stream in listener.incoming().flatten() {
             let kept = Arc::clone(&kept);
             std::thread::spawn(move || {
-                // The pause that ends a request is measured from its first byte.
+                // Wait for the first byte before starting the read timeout that marks the end of the request.
                 let _ = stream.peek(&mut [0]);
                 stream.set_read_timeout(Some(Duration::from_millis(100))).expect("set");
                 let (mut text, mut buffer) = (Vec::new(), [0; 4_096]);
@@ -39,7 +40,7 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
     (server, heard)
 }
 
-/// The status of the first answer.
+/// Sends a request and returns the status of the first response.
 fn ask(port: u16, request: &str) -> u16 {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");
@@ -47,7 +48,7 @@ fn ask(port: u16, request: &str) -> u16 {
     let mut answer = [0; 12];
     let read = stream.read_exact(&mut answer);
     let status = std::str::from_utf8(&answer[9..]).ok().and_then(|text| text.parse().ok());
-    // Whoever hangs up refuses as well.
+    // A connection that closes without a response also counts as a rejection.
     read.ok().and(status).unwrap_or(400)
 }
 
@@ -56,7 +57,7 @@ async fn what_could_be_two_requests_is_refused_or_made_one() {
     let (target, heard) = listen();
     let (_traffic, port, shutdown) = start(&[&target]).await;
     let head = "POST /a HTTP/1.1\r\nHost: a\r\n";
-    // Where a request ends is said twice, or in a way that some do not understand.
+    // These requests have conflicting lengths, or syntax that some servers would misread.
     let refused = [
         "Content-Length: 4\r\nContent-Length: 5\r\n\r\nabcde",
         "Content-Length: 4, 5\r\n\r\nabcde",
@@ -75,7 +76,7 @@ async fn what_could_be_two_requests_is_refused_or_made_one() {
         assert!((400..500).contains(&status), "{rest:?} is answered with {status}");
         assert_eq!(heard.lock().len(), before, "{rest:?} reaches a target");
     }
-    // Of two ends the one that counts is passed on, and nothing else.
+    // These requests have two framing headers. Only the one that takes precedence is forwarded.
     let made_one = [
         ("Content-Length: 99\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nabcd\r\n0\r\n\r\n", "chunked"),
         ("Transfer-Encoding: chunked\r\nContent-Length: 99\r\n\r\n4\r\nabcd\r\n0\r\n\r\n", "chunked"),

@@ -1,4 +1,5 @@
-//! Calls of gRPC through the proxy: over TLS to it, and on to a server that speaks HTTP/2 in the clear.
+//! Tests of gRPC calls through the proxy: TLS from the client to the proxy, and cleartext HTTP/2 from the proxy to the
+//! target.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -20,7 +21,7 @@ use crate::transport::socket_store::Sockets;
 
 const HOST: &str = "calls.example";
 
-/// A server that says of itself that it is well.
+/// Starts a gRPC health server that reports the service `shop` as serving.
 async fn serve(scope: &Shutdown) -> SocketAddr {
     let (reporter, service) = tonic_health::server::health_reporter();
     reporter.set_service_status("shop", tonic_health::ServingStatus::Serving).await;
@@ -36,7 +37,8 @@ async fn serve(scope: &Shutdown) -> SocketAddr {
 
 fn table(port: u16, target: SocketAddr, certificate: wire::Certificate) -> wire::Table {
     let check = wire::HealthCheck {
-        // Nobody serves it, and that is the answer of who is there.
+        // The server does not implement this path, so a live target responds with UNIMPLEMENTED (12), the expected
+        // code.
         path: "/AWS.ALB/healthcheck".to_owned(),
         interval_ms: 100,
         timeout_ms: 1_000,
@@ -93,9 +95,9 @@ async fn a_call_ends_as_its_target_ends_it() {
 
     let answer = client.check(ask("shop")).await.expect("an answer").into_inner();
     assert_eq!(answer.status(), ServingStatus::Serving);
-    // Trailers without a body.
+    // A gRPC error is a response with trailers and no body.
     assert_eq!(client.check(ask("other")).await.expect_err("refused").code(), Code::NotFound);
-    // A stream goes on while tables change.
+    // An open stream survives a change of the routing table.
     let mut stream = client.watch(ask("shop")).await.expect("a stream").into_inner();
     assert_eq!(stream.message().await.expect("open").expect("one").status(), ServingStatus::Serving);
     traffic.serve(&table(port, serve(&shutdown).await, certificate));

@@ -102,7 +102,7 @@ async fn a_quiet_call_causes_no_pings() {
     let connection =
         Connection::open(listener.local_addr().unwrap(), kind, Sender::Hyper, &scope).await.unwrap();
     let (mut target, _) = listener.accept().await.unwrap();
-    // Empty settings.
+    // An empty HTTP/2 SETTINGS frame.
     target.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
     tokio::time::pause();
     let hour = Duration::from_secs(3_600);

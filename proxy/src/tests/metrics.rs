@@ -1,4 +1,4 @@
-//! What `/metrics` shows after real requests.
+//! Tests of the proxy's `/metrics` output after real requests.
 
 use berth_proto::traffic::v1 as wire;
 use prometheus_client::encoding::text::encode;
@@ -23,7 +23,7 @@ async fn counters_outlive_tables_and_go_with_their_listener() {
     send(port, GET);
     until(|| scrape().contains("berth_proxy_active_connections 1\n")).await;
     let expected = [
-        // `start` made one to see that the port is open.
+        // The count includes the connection that `start` opened to check the port.
         "connections_total{L} 5",
         r#"requests_total{L,code="2xx"} 2"#,
         r#"requests_total{L,code="5xx"} 1"#,

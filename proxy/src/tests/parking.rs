@@ -1,4 +1,4 @@
-//! Clients that say nothing for a while, at any point of what they say.
+//! Tests of clients that pause at any point in or between their requests.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ async fn a_pause_changes_nothing_wherever_it_is() {
     let server = Server::start(|request| ok(request.rsplit("\r\n").next().unwrap_or_default()));
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let connect = || TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    // Between two requests, within a head, and within a body.
+    // The client pauses between two requests, within a request head, and within a body.
     let cuts = [GET.len(), GET.len() + 9, GET.len() + POST.len() - 2];
     let said = format!("{GET}{POST}");
     let mut streams = cuts.map(|cut| {

@@ -1,4 +1,4 @@
-//! What depends on real connections is the same whether the relay or hyper serves a request.
+//! Tests that the HTTP/1.1 relay and hyper behave identically on real connections.
 
 use std::io::{Read as _, Write as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use super::{Server, connect, ok, read, send, start, start_with, unchecked, until};
 use crate::http::upstream::Spawner;
 
-/// Headers that select the relay and hyper.
+/// Request headers that select the code path: the first is served by the HTTP/1.1 relay, the second by hyper.
 const PATHS: [&str; 2] = ["", "TE: trailers\r\n"];
 
 fn get(path: &str, headers: &str) -> String {
@@ -24,7 +24,7 @@ fn post(body: &str, headers: &str) -> String {
     format!("POST / HTTP/1.1\r\nHost: shop\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
 }
 
-/// The path of a request and its body.
+/// Responds with the request's path followed by its body.
 fn echo(request: &str) -> Option<(String, bool)> {
     ok(&[request.split(' ').nth(1)?, request.split_once("\r\n\r\n")?.1].concat())
 }

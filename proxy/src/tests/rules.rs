@@ -1,4 +1,4 @@
-//! No spelling of a request gets past a rule that blocks or authenticates it.
+//! Tests that no alternative spelling of a URL bypasses a listener rule that blocks or authenticates it.
 
 use berth_proto::traffic::v1 as wire;
 use wire::Part;
@@ -25,7 +25,8 @@ fn guarded(pattern: &str) -> wire::Rule {
     wire::Rule { token, ..forward(Part::Path, pattern) }
 }
 
-/// Each row is a URL, and the URL that the target gets or else the status.
+/// Checks rows of a requested URL and its expected result: the URL that the target receives, or else the response
+/// status.
 async fn check(rules: &[wire::Rule], rows: &[(&str, &str)]) {
     let server = Server::start(|request| ok(request.split(' ').nth(1)?));
     let (_traffic, port, _shutdown) = start_with(|port| {

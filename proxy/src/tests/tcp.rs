@@ -85,7 +85,7 @@ async fn health_checks_carry_the_proxy_protocol_header() {
             serve(stream, |_| ok("served"), requests);
         }
     });
-    // Returns once the target is healthy.
+    // `start_with` returns once the target is healthy.
     let (_traffic, port, _shutdown) = start_with(|port| {
         let mut table = table(port, &[&server]);
         (table.listeners[0].stream_idle_timeout_s, table.target_groups[0].tells_client) = (60, true);

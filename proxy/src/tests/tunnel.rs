@@ -1,4 +1,4 @@
-//! Targets that are reached by the proxy of their host alone.
+//! Tests of the mTLS tunnel, for targets that are reachable only through the proxy on their host.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Datagrams through the proxy.
+//! Tests of UDP traffic through the proxy.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::thread;
@@ -12,11 +12,12 @@ use crate::threads::Threads;
 use crate::traffic::Traffic;
 use crate::transport::socket_store::Sockets;
 
-/// Somebody who says its name to whoever sends a datagram, and takes connections at the same port, for its health checks.
+/// Starts a UDP server that replies to every packet with `name`. It also accepts TCP connections on the same port, for
+/// health checks.
 fn serve(name: &'static str) -> SocketAddr {
     let (socket, listener) = loop {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        // It may be taken for datagrams.
+        // The same port number may already be in use for UDP.
         if let Ok(socket) = UdpSocket::bind(listener.local_addr().expect("bound")) {
             break (socket, listener);
         }
@@ -54,7 +55,7 @@ fn table(port: u16, targets: &[SocketAddr]) -> wire::Table {
     wire::Table { listeners: vec![listener], target_groups: vec![group], ..wire::Table::default() }
 }
 
-/// A client that hears nobody but whom it asks.
+/// Creates a UDP socket that is connected to `asked`, and so receives packets only from that address.
 fn client(asked: SocketAddr) -> UdpSocket {
     let client = UdpSocket::bind("127.0.0.1:0").expect("a port");
     client.connect(asked).expect("connected");
@@ -79,9 +80,9 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
     let are_well = || traffic.report().iter().all(|report| report.health() == TargetHealth::Healthy);
     until(are_well).await;
 
-    // One of several addresses of the host: an answer from another one would not be heard.
+    // The host has several addresses, and the client drops replies from any address but this one.
     let asked = SocketAddr::from(([127, 0, 0, 2], port));
-    // Until the port is open, a hundred clients are refused in no time.
+    // Wait for the port to open: until then, all 100 attempts below would be rejected immediately.
     until(|| ask(&client(asked)).is_some()).await;
     let client_of = |name: &str| {
         let find = || Some(client(asked)).filter(|client| ask(client).as_deref() == Some(name));
@@ -97,7 +98,7 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
     }
     traffic.serve(&table(port, &[first]));
     assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("first")));
-    // Nobody sends it anything any more, and it is let go of.
+    // The removed target has no flows left, so it disappears from the report.
     until(|| traffic.report().len() == 1).await;
     shutdown.drain(PATIENCE).await.expect("nothing is left");
 }

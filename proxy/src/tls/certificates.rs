@@ -1,7 +1,8 @@
-//! Which of a listener's certificates a client gets.
+//! Selects which of a listener's certificates is served to a client.
 //!
-//! Among those for the requested name that the client supports, it prefers a currently valid one, then an exact name to a wildcard, ECDSA to
-//! RSA, the longer key and the later expiry. Without one it gets the default certificate.
+//! Among the certificates that match the requested name and that the client supports, it prefers a currently valid one,
+//! then an exact name to a wildcard, ECDSA to RSA, the longer key and the later expiry. If none matches, the client
+//! gets the default certificate.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,11 +19,11 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use tracing::warn;
 
-/// See the module.
+/// The certificates of a TLS listener, indexed by host name.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     default: Arc<Certificate>,
-    /// By lower-case name; `*.shop.example` is under `.shop.example`.
+    /// Keyed by lower-case host name. The key of `*.shop.example` is `.shop.example`.
     by_host: BTreeMap<String, Vec<Arc<Certificate>>>,
 }
 
@@ -31,14 +32,14 @@ pub(crate) struct Certificate {
     pub(crate) arn: String,
     certified: Arc<CertifiedKey>,
     key_bits: usize,
-    /// In Unix seconds.
+    /// The validity period, in Unix seconds.
     validity: RangeInclusive<i64>,
 }
 
 // === impl Certificates ===
 
 impl Certificates {
-    /// The first usable certificate is the default. `None` if there is none.
+    /// Indexes the certificates, with the first usable one as the default. Returns `None` if none is usable.
     pub(crate) fn new(all: &[wire::Certificate]) -> Option<Self> {
         let (mut default, mut by_host) = (None, BTreeMap::<_, Vec<_>>::new());
         for one in all {

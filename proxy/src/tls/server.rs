@@ -17,12 +17,13 @@ use tracing::warn;
 use crate::limits::HANDSHAKE;
 use crate::tls::certificates::Certificates;
 
-/// What clients that speak HTTP/2 ask for.
+/// The ALPN identifier of HTTP/2.
 pub(crate) const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP10: &[u8] = b"http/1.0";
 
-/// The TLS of a listener. It is costly to make, knows sessions, and stays the same over tables.
+/// The TLS state of a listener. It is expensive to build and holds resumable sessions, so it is reused across routing
+/// table updates.
 #[derive(Debug)]
 pub(crate) struct Secure {
     told: (wire::Tls, Vec<wire::Certificate>),
@@ -44,7 +45,8 @@ impl Secure {
         timeout(HANDSHAKE, Box::pin(handshake)).await?
     }
 
-    /// The TLS that a table tells of, which is the one of before if that says the same. Nothing where no certificate can be used.
+    /// Builds the TLS state from a listener's settings, or reuses `before` if they are unchanged. Returns `None` if no
+    /// certificate or TLS version is usable.
     pub(crate) fn new(
         told: &wire::Tls,
         all: &[wire::Certificate],
@@ -71,7 +73,8 @@ impl Secure {
         let mut config = builder
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
-        // Whoever speaks something else names that, and would be refused where there is a choice without it.
+        // Only HTTP listeners offer HTTP in ALPN: a client of another protocol would be rejected if the offered list
+        // lacked its protocol.
         if speaks_http {
             let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
             config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();
@@ -96,7 +99,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A certificate for these hosts that is its own authority.
+    /// Creates a self-signed certificate for these host names.
     pub(crate) fn made(arn: &str, names: &[&str]) -> wire::Certificate {
         let key = KeyPair::generate().expect("a key");
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -1,6 +1,8 @@
-//! The way to targets that are reached by TLS alone: by the proxy of their host. Both proxies have a certificate of the cluster's authority.
+//! The mTLS tunnel to targets that are reachable only through the proxy on their host. Both proxies have a certificate
+//! from the installation's CA.
 //!
-//! Who comes names the target in a line, and gets an empty one once that has taken the connection; from then on all is between those two.
+//! The connecting proxy sends the target's address as one line, and receives an empty line once the target has accepted
+//! the connection. After that, the tunnel relays bytes unchanged.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,7 +30,8 @@ use crate::transport::keepalive::{Activity, Idle};
 use crate::transport::socket::Socket;
 use crate::transport::tcp;
 
-/// What this proxy proves itself with, as the newest table says. Clones are the same.
+/// This proxy's end of the mTLS tunnel, with the credentials from the latest routing table. Clones share the
+/// credentials.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Passage(Arc<RwLock<Option<Keys>>>);
 
@@ -39,20 +42,21 @@ struct Keys {
     server: Arc<ServerConfig>,
 }
 
-/// The longest name of a target, with its end.
+/// The maximum length of the line with the target's address, including the newline.
 const NAME_BYTES: u64 = 32;
 
-/// How long a target may be unknown here that others know already.
+/// How long a tunnel waits for its target to appear in the local routing table, which may lag behind that of the
+/// connecting proxy.
 const NEWS: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// How long nothing may come: whoever is at the ends knows better.
+/// The idle timeout of a tunnel. It is practically unlimited, because the two endpoints apply their own timeouts.
 const SILENCE: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 // === impl Passage ===
 
 impl Passage {
-    /// What a table says. Connections that are open stay.
+    /// Updates the tunnel credentials from a routing table. Open connections are not affected.
     pub(crate) fn set(&self, told: Option<&wire::Passage>) {
         let mut keys = self.0.write();
         if keys.as_ref().map(|keys| &keys.told) == told {
@@ -63,7 +67,7 @@ impl Passage {
         });
     }
 
-    /// A connection to a target by the proxy of its host.
+    /// Connects to `target` through an mTLS tunnel to the proxy on `host`.
     pub(crate) async fn enter(
         &self,
         host: Ipv4Addr,
@@ -86,7 +90,7 @@ impl Passage {
         timeout(limits::HANDSHAKE, asked).await?
     }
 
-    /// Brings somebody to the target that he names.
+    /// Accepts a tunnel from another proxy, and relays it to the target that it requests.
     pub(crate) async fn serve(&self, traffic: &Traffic, stream: TcpStream, peer: SocketAddr) {
         let passed = async {
             let keys =
@@ -113,7 +117,7 @@ impl Passage {
 async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> {
     let mut line = String::new();
     let mut rest = stream.take(NAME_BYTES);
-    // One by one: what follows is the target's.
+    // Read byte by byte, because the bytes after the newline belong to the target.
     loop {
         match char::from(rest.read_u8().await?) {
             '\n' => return line.parse().map_err(io::Error::other),
@@ -122,7 +126,8 @@ async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> 
     }
 }
 
-/// A target of the table, and of those that are reached so: nobody gets anywhere else.
+/// Returns `name` if the routing table lists it as a tunnelled target, and otherwise an error, so that a tunnel cannot
+/// reach arbitrary addresses.
 async fn known(traffic: &Traffic, name: SocketAddr) -> io::Result<SocketAddr> {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! TLS on the way to targets. Whatever certificate one has will do, as with ELB: who it is follows from where it is.
+//! TLS connections to targets. As in ELB, a target's certificate is not verified: its address identifies it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,11 +18,11 @@ use crate::http::upstream::is_http2;
 use crate::limits::HANDSHAKE;
 use crate::tls::server::HTTP2;
 
-/// Believes everybody.
+/// A verifier that accepts any server certificate.
 #[derive(Debug)]
 struct Anybody(Vec<SignatureScheme>);
 
-/// For targets that speak HTTP/2, and for all others.
+/// The TLS client configurations: the first for HTTP/2 targets, the second for all other targets.
 static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| [config(&[HTTP2]), config(&[])]);
 
 fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
@@ -37,7 +37,7 @@ fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// Begins TLS on a connection to a target.
+/// Performs the TLS handshake on a connection to a target.
 pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: SocketAddr,

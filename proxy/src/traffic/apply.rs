@@ -1,4 +1,4 @@
-//! Puts a table, or a change of some target groups, into service. What has not changed is reused.
+//! Applies a new routing table, or a change to some target groups. Unchanged parts are reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -26,7 +26,8 @@ impl Traffic {
         self.serve_parts(&Parts::of(table));
     }
 
-    /// The same for a table that is stored in parts. A request sees all of the change or none of it.
+    /// Like [`Self::serve`], for a routing table that is stored in parts. A request sees all of the change or none of
+    /// it.
     pub(crate) fn serve_parts(&self, parts: &Parts<'_>) {
         let (before, settings) = (self.routes(), parts.settings);
         self.0.passage.set(settings.passage.as_ref());
@@ -76,14 +77,14 @@ impl Traffic {
         true
     }
 
-    /// Checks the targets of a group here although other proxies are assigned to it, or stops doing so.
+    /// Starts or stops local health checks of a target group whose checks are assigned to other proxies.
     pub(crate) fn check_unassigned(&self, group: &Group, is_checked: bool) {
         if group.told().is_checked_elsewhere {
             group.targets().iter().for_each(|target| self.assign(target, is_checked, true));
         }
     }
 
-    /// Gives a group its targets. Returns those of `previous` that it no longer has.
+    /// Sets the targets of a group. Returns the targets in `previous` that were removed or replaced.
     fn fill(
         &self,
         group: &Group,
@@ -119,7 +120,8 @@ impl Traffic {
             };
             target.expects_proxy_header.store(told.tells_client, Ordering::Relaxed);
             target.set_verdict(told.has_verdicts && !not_healthy.contains(text));
-            // A verdict says nothing about a health check that was just changed.
+            // If the health check has just changed, the controller's verdict on the target is about the old check, so
+            // it is not trusted.
             self.assign(&target, !told.is_checked_elsewhere, old.is_none() || same.is_some());
             targets.push(target);
         }
@@ -127,7 +129,8 @@ impl Traffic {
         known.into_values().cloned().collect()
     }
 
-    /// Publishes a change, and then drains the targets that it removes. A request that finds one of them gone looks at the table again.
+    /// Publishes a routing change, and then drains the targets that it removes. A request that picks a removed target
+    /// reads the routing table again.
     fn replace(&self, removed: Vec<Arc<Target>>, publish: impl FnOnce()) {
         let mut leaving = self.0.leaving.lock();
         publish();

@@ -22,13 +22,13 @@ pub(crate) struct Corked(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     stream: Stream,
-    /// Has no capacity between bursts.
+    /// Buffered output. Its memory is released between bursts of writes.
     unsent: BytesMut,
     /// Whether the writer has tried to flush during this poll, and waits for the stream.
     is_blocked: bool,
 }
 
-/// The first allocation of a burst.
+/// The initial capacity of the write buffer for each burst of writes.
 const BURST_BYTES: usize = 8 << 10;
 
 // === impl Corked ===
@@ -43,7 +43,7 @@ impl Corked {
         poll_fn(|context| {
             let polled = writer.as_mut().poll(context);
             let mut inner = self.0.lock();
-            // If a second attempt succeeded, nothing would wake a blocked writer.
+            // Do not flush again for a blocked writer: if that flush succeeded, nothing would wake the writer.
             let is_blocked = std::mem::take(&mut inner.is_blocked);
             let flushed = if is_blocked { Poll::Pending } else { inner.poll_flush(context) };
             match (polled, flushed) {
@@ -136,7 +136,7 @@ mod tests {
             for part in sent.chunks(7_000) {
                 stream.write_all(part).await.unwrap();
             }
-            // The peer responds only to the last byte, which no flush of the writer sends.
+            // The peer responds only after the last byte, which the writer's own flushes never send.
             stream.read_u8().await.unwrap()
         });
         let reader = async {

@@ -12,16 +12,16 @@ use tokio::time::{Instant, Sleep, sleep};
 use crate::transport::socket::Statistics;
 use crate::transport::timeout::Pace;
 
-/// What restarts the timeout.
+/// The kind of traffic that restarts the idle timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// Data only: for Service Connect, where the proxy sends keepalives of its own.
+    /// Only payload data restarts the timeout. Used for Service Connect, where the proxy sends its own keepalives.
     Payload,
     /// Any received packet.
     Packets,
 }
 
-/// See the module.
+/// The idle timer of a relayed TCP connection.
 #[derive(Debug)]
 pub(crate) struct Idle {
     pub(crate) pace: Pace,
@@ -31,7 +31,7 @@ pub(crate) struct Idle {
     segments: [u32; 2],
 }
 
-/// Samples per timeout. An idle connection closes at most one sample late.
+/// How many times the sockets are sampled per idle timeout. An idle connection closes at most one sample late.
 const SAMPLES: u32 = 16;
 
 // === impl Idle ===

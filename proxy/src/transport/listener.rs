@@ -1,4 +1,5 @@
-//! The sockets of the table. Each is taken as long as the table needs it; connections that are open outlive tables.
+//! The TCP listeners of the routing table. A socket stays bound while the table needs it, and open connections survive
+//! table updates.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,10 +16,10 @@ use crate::http::server;
 use crate::limits;
 use crate::traffic::{Seat, Traffic};
 
-/// Connections that wait to be accepted.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 4_096;
 
-/// Serves a socket until its scope ends.
+/// Accepts connections on `place` until `scope` is cancelled.
 pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
@@ -55,7 +56,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
     Ok(())
 }
 
-/// Takes a socket, as soon as nobody else has its port.
+/// Returns the listener inherited from systemd, or else binds a new one, waiting until the port is free.
 async fn take(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
     let kept = traffic.sockets().take(place).and_then(|kept| {
         kept.set_nonblocking(true).ok()?;
@@ -69,7 +70,8 @@ async fn take(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
     listener
 }
 
-/// What comes of an attempt that succeeds, as soon as one does. Soon at first: another socket of this process may be about to go.
+/// Retries a bind until it succeeds. The first retries are quick, because another socket of this process may be about
+/// to release the port.
 pub(crate) async fn patiently<T>(place: SocketAddrV4, attempt: impl Fn() -> io::Result<T>) -> T {
     let (began, mut told) = (Instant::now(), None);
     loop {
@@ -92,13 +94,13 @@ pub(crate) async fn patiently<T>(place: SocketAddrV4, attempt: impl Fn() -> io::
 fn bind(place: SocketAddrV4) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
-    // The address may come later.
+    // Allow binding to a virtual IP that the host does not have yet.
     setsockopt(&socket, IpFreebind, &true)?;
     socket.bind(place.into())?;
     socket.listen(BACKLOG)
 }
 
-/// Gives a client to the next thread.
+/// Hands a client connection to the next serving thread, round robin.
 fn hand_over(
     traffic: &Traffic,
     from: (SocketAddrV4, SocketAddr),
@@ -112,7 +114,8 @@ fn hand_over(
     Ok(())
 }
 
-/// The address that a client connected to, unless it is not allowed there, and its seat, unless the proxy is full.
+/// Returns the address that the client connected to, and a connection permit unless the proxy is full. Returns `None`
+/// if the client is not allowed on that listener.
 fn admit(traffic: &Traffic, stream: &TcpStream, peer: SocketAddr) -> Option<(SocketAddrV4, Option<Seat>)> {
     let SocketAddr::V4(at) = stream.local_addr().ok()? else { return None };
     let routes = traffic.routes();

@@ -1,14 +1,16 @@
-//! Version 2 of the PROXY protocol, which tells a target the client's address. Source: the PROXY protocol, section 2.2.
+//! Version 2 of the PROXY protocol, which passes the client's address to a target. Source: the PROXY protocol, section
+//! 2.2.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The whole header of the proxy's own connections, such as health checks: command LOCAL and no addresses.
+/// The complete PROXY protocol header for the proxy's own connections, such as health checks: command LOCAL and no
+/// addresses.
 pub(crate) const LOCAL: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
 
-/// The signature, command PROXY, TCP over IPv4, and the length of the addresses.
+/// The start of a PROXY protocol header: the signature, command PROXY, TCP over IPv4, and the length of the addresses.
 const PROXY: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
 
-/// Whose a connection is, and where it came to. An address that is not of IPv4 is told as none.
+/// Builds the PROXY protocol header for a connection from `peer` to `own`. An IPv6 address is sent as 0.0.0.0.
 pub(crate) fn announcement(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
     let octets = |address: SocketAddr| match address.ip().to_canonical() {
         IpAddr::V4(address) => address.octets(),

@@ -17,26 +17,26 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::limits::SOCKET_SAMPLE;
 
-/// See the module.
+/// A TCP stream that fails when the peer's host becomes unreachable.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) stream: TcpStream,
-    /// How long the peer's host may be unreachable. `None` leaves it to the kernel.
+    /// How long the peer's host may be unreachable. With `None`, only the kernel's own timeouts apply.
     timeout: Option<Duration>,
-    /// Set while written data may be unacknowledged.
+    /// The timer for the next sample of TCP statistics. Set while written data may be unacknowledged.
     next_sample: Option<Pin<Box<Sleep>>>,
 }
 
 /// One end of a TCP connection, with or without TLS.
 pub(crate) trait End: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// The socket underneath.
+    /// Returns the underlying TCP socket.
     fn socket(&self) -> &TcpStream;
 }
 
 /// A connection that carries HTTP, with or without TLS.
 pub(crate) type Stream = Box<dyn Duplex>;
 
-/// See [`Stream`].
+/// A bidirectional byte stream. [`Stream`] is its boxed form.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Debug + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send> Duplex for T {}
@@ -49,7 +49,7 @@ pub(crate) struct Statistics {
     has_pending_output: bool,
     since_sent: Duration,
     since_received: Duration,
-    /// Includes keepalive probes.
+    /// The number of TCP segments received, including keepalive probes.
     pub(crate) segments_received: u32,
 }
 
@@ -84,7 +84,7 @@ impl Socket {
         Ok(Self { stream, timeout, next_sample: None })
     }
 
-    /// Starts sampling. Call it for every write to the stream.
+    /// Starts sampling the TCP statistics, to detect an unreachable peer. Call it before every write to the stream.
     pub(crate) fn before_write(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         self.check_peer(context)?;
         if self.timeout.is_some() && self.next_sample.is_none() {
@@ -203,7 +203,8 @@ impl Statistics {
         })
     }
 
-    /// Silence alone proves nothing: the kernel probes a closed window at intervals that grow to two minutes.
+    /// Whether the peer has been silent for `timeout` and ignores retransmissions or probes. Silence alone proves
+    /// nothing: the kernel probes a closed window at intervals that grow to two minutes.
     fn is_unreachable(self, timeout: Duration) -> bool {
         let is_unanswered =
             self.retransmits > 0 && (ROUND_TRIP..self.since_received).contains(&self.since_sent);

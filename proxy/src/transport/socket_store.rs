@@ -1,4 +1,5 @@
-//! Listening sockets that outlive the process: systemd keeps them while it is restarted, and clients wait instead of being refused.
+//! Stores listening sockets in systemd, so that they stay open while the proxy restarts and clients wait instead of
+//! being rejected.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -15,19 +16,20 @@ use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tracing::warn;
 
-/// See the module.
+/// The listening sockets that systemd's file descriptor store holds across restarts.
 #[derive(Debug, Default)]
 pub struct Sockets {
-    /// Those of before, by where they listen.
+    /// The listeners inherited from the previous process, by address.
     inherited: Mutex<BTreeMap<SocketAddrV4, TcpListener>>,
-    /// Who keeps them, if somebody does.
+    /// The connection to systemd's notification socket. `None` if systemd is not available.
     keeper: Option<UnixDatagram>,
 }
 
 // === impl Sockets ===
 
 impl Sockets {
-    /// Those that systemd has kept, and systemd itself. Source: sd_listen_fds(3) and sd_notify(3).
+    /// Takes the listeners that systemd passed to this process, and connects to its notification socket. Source:
+    /// sd_listen_fds(3) and sd_notify(3).
     pub fn from_environment() -> Self {
         let mut passed = ListenFd::from_env();
         let all = (0..passed.len()).filter_map(|place| passed.take_tcp_listener(place).ok().flatten());
@@ -47,29 +49,30 @@ impl Sockets {
         Self { inherited, keeper }
     }
 
-    /// Whether somebody keeps them while this program is restarted.
+    /// Whether systemd holds the listeners open while the proxy restarts.
     pub(crate) fn are_kept(&self) -> bool {
         self.keeper.is_some()
     }
 
-    /// The socket of a place, if it was kept.
+    /// Takes the inherited listener for this address, if there is one.
     pub(crate) fn take(&self, at: SocketAddrV4) -> Option<TcpListener> {
         self.inherited.lock().remove(&at)
     }
 
-    /// Closes those of before that nobody listens on now, so that nobody waits there for an answer.
+    /// Closes the inherited listeners that are not wanted, so that clients do not wait on a socket that is never
+    /// served.
     pub(crate) fn retain(&self, wanted: impl Fn(SocketAddrV4) -> bool) {
         for (at, _) in self.inherited.lock().extract_if(.., |at, _| !wanted(*at)) {
             self.forget(at);
         }
     }
 
-    /// Has the socket of a place kept from now on.
+    /// Adds a listener to systemd's file descriptor store.
     pub(crate) fn keep(&self, at: SocketAddrV4, listener: &impl AsFd) {
         self.tell(&format!("FDSTORE=1\nFDNAME={}", name(at)), &[listener.as_fd()]);
     }
 
-    /// Has it kept no longer.
+    /// Removes the listener for this address from systemd's file descriptor store.
     pub(crate) fn forget(&self, at: SocketAddrV4) {
         self.tell(&format!("FDSTOREREMOVE=1\nFDNAME={}", name(at)), &[]);
     }
@@ -88,13 +91,13 @@ impl Sockets {
     }
 }
 
-/// Under which systemd keeps it, who allows no colon there.
+/// Returns a listener's name in systemd's file descriptor store, which does not allow colons.
 fn name(at: SocketAddrV4) -> String {
     let port = at.port();
     if at.ip().is_unspecified() { format!("port-{port}") } else { format!("port-{port}-{}", at.ip()) }
 }
 
-/// A name that begins with `@` is no path.
+/// Connects to systemd's notification socket. A name that starts with `@` is an abstract socket address, not a path.
 fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
     let address = match name.as_bytes().strip_prefix(b"@") {

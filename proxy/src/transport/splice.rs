@@ -15,7 +15,7 @@ use crate::limits::{PIPE_BYTES, SPARE_PIPES};
 use crate::transport::socket::Socket;
 use crate::transport::timeout::Pace;
 
-/// One direction of a connection.
+/// The state of copying one direction of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Direction {
     /// A pipe and the number of bytes in it.
@@ -30,7 +30,7 @@ struct Pipe {
 }
 
 thread_local! {
-    /// Empty pipes only: bytes left in one would reach another client.
+    /// This thread's pool of spare pipes. They must be empty: leftover bytes would reach another client.
     static SPARE: RefCell<Vec<Pipe>> = const { RefCell::new(Vec::new()) };
 }
 

@@ -1,6 +1,7 @@
-//! Connections that are passed on as they are: to one target for as long as they last.
+//! Relays TCP connections unchanged. Each connection stays with one target for its lifetime.
 //!
-//! Between two sockets the kernel moves the bytes itself. What comes over TLS is opened here, and goes on in the clear.
+//! Between two plain sockets the kernel copies the bytes. A client's TLS is terminated here, and the decrypted bytes
+//! are forwarded.
 
 use std::future::poll_fn;
 use std::io;
@@ -39,10 +40,11 @@ enum Outward {
     Secure(Box<TlsStream<Socket>>),
 }
 
-/// One side of a copy. It records activity, and leaves the socket accessible to the idle timeout.
+/// One side of a user-space copy between two streams. It records activity, and leaves the socket accessible to the idle
+/// timeout.
 struct Side<'a, E>(&'a Mutex<E>, Pace);
 
-/// Passes a connection on until both ends have said all, or neither says anything for too long.
+/// Relays a client connection to a target until both sides have closed, or the idle timeout expires.
 pub(crate) async fn serve(
     traffic: &Traffic,
     listener: &Listener,
@@ -65,7 +67,7 @@ pub(crate) async fn serve(
         let (client, _) = secure.accept(client).await.inspect_err(|_| {
             listener.counters.tls_errors.inc();
         })?;
-        // A TLS target has to learn that the client was promised HTTP/2.
+        // If the client negotiated HTTP/2, the proxy must negotiate it with a TLS target too.
         let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
         let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
         let (target, _busy) = connect(traffic, (at, peer), protocol).await?;
@@ -80,7 +82,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Where one of both ends speaks TLS, the bytes come through here.
+/// Copies bytes in both directions in user space. Used instead of splice(2) when either side uses TLS.
 pub(crate) async fn copy(client: impl End, target: impl End, mut idle: Idle) -> io::Result<()> {
     let (client, target) = (Mutex::new(client), Mutex::new(target));
     let (mut one, mut other) = (Side(&client, idle.pace.clone()), Side(&target, idle.pace.clone()));
@@ -92,7 +94,7 @@ pub(crate) async fn copy(client: impl End, target: impl End, mut idle: Idle) -> 
     .await
 }
 
-/// A connection to the target of a client, which is told of it where that is wanted.
+/// Chooses a target for a client and connects to it. Sends the PROXY protocol header if the target group enables it.
 async fn connect(
     traffic: &Traffic,
     (at, peer): (SocketAddrV4, SocketAddr),
@@ -104,7 +106,7 @@ async fn connect(
         let listener = routes.find(at);
         let chosen = listener.and_then(|listener| choose(listener, traffic.entropy(), peer.ip(), &tried));
         let Some((target, tells_client)) = chosen else { break };
-        // It has left since the table was looked at: there is another one.
+        // The target was removed after the routing table was read, so choose again.
         let Some(busy) = target.begin() else { continue };
         let patience = if target.judge.is_some() { limits::QUICK_CONNECT } else { limits::CONNECT };
         let connected = match &target.way {
@@ -149,7 +151,8 @@ async fn connect(
     Err(io::Error::other("no target accepted the connection"))
 }
 
-/// Who gets what a client begins, but for those that were tried; and whether that is told whose it is.
+/// Chooses the target for a new connection or UDP flow, skipping the addresses in `tried`. Also returns whether the
+/// target expects a PROXY protocol header.
 pub(crate) fn choose(
     listener: &Listener,
     entropy: &Entropy,
@@ -167,7 +170,7 @@ async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::R
     let (mut there, mut back) = (Direction::default(), Direction::default());
     let mut is_reversed = false;
     poll_fn(|context| {
-        // A busy direction can use up the task's budget, so they take turns at going first.
+        // A busy direction can use up the task's Tokio budget, so the two directions take turns at going first.
         is_reversed = !is_reversed;
         let mut is_finished = true;
         for is_back in [is_reversed, !is_reversed] {

@@ -1,4 +1,4 @@
-//! Whether something still happens: an exchange that is silent for too long is given up, however long it takes as a whole.
+//! Idle timeouts: an exchange is abandoned when it has been inactive for too long, whatever its total duration.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +10,13 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, sleep_until};
 
-/// When something happened last. Clones are the same.
+/// An idle timeout that tracks the time of the last activity. Clones share that time.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
     began: Instant,
     last_ms: Arc<AtomicU64>,
     patience: Duration,
-    /// The response timeout, and when the request was complete, which starts it.
+    /// The response timeout, and its start: the time at which the request was fully sent.
     response: Option<(Duration, Arc<OnceLock<Instant>>)>,
 }
 
@@ -27,12 +27,12 @@ pub(crate) enum Upload {
     Whole(Bytes),
 }
 
-/// The body of a request on its way to a target, which notes that it moves.
+/// A request body that restarts the idle timeout as it is sent to the target.
 #[derive(Debug)]
 pub(crate) struct Watched {
     body: Upload,
     pace: Pace,
-    /// How many bytes there were, where somebody wants to know.
+    /// The counter of body bytes, if the caller wants them counted.
     counted: Option<Arc<AtomicU64>>,
 }
 
@@ -48,7 +48,7 @@ impl Pace {
         Self { response: whole.map(|whole| (whole, Arc::default())), ..self }
     }
 
-    /// The same without one.
+    /// Returns a clone with only the idle timeout, and no response timeout.
     pub(crate) fn endless(&self) -> Self {
         Self { response: None, ..self.clone() }
     }
@@ -63,18 +63,18 @@ impl Pace {
         }
     }
 
-    /// Something happened.
+    /// Records activity, which restarts the idle timeout.
     pub(crate) fn note(&self) {
         let now = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.last_ms.store(now, Ordering::Relaxed);
     }
 
-    /// How long nothing has happened.
+    /// Returns the time since the last activity.
     pub(crate) fn silence(&self) -> Duration {
         self.began.elapsed().saturating_sub(Duration::from_millis(self.last_ms.load(Ordering::Relaxed)))
     }
 
-    /// When it will have been silent for too long, if nothing happens.
+    /// Returns the time at which the idle or response timeout expires if there is no further activity.
     pub(crate) fn until(&self) -> Instant {
         let silent = self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.patience;
         let Some((timeout, start)) = &self.response else { return silent };
@@ -82,16 +82,16 @@ impl Pace {
         silent.min(start.get().copied().unwrap_or_else(Instant::now) + *timeout)
     }
 
-    /// Waits for a result as long as something happens; nothing once it was silent for too long.
+    /// Awaits `result`. Returns `None` if the idle or response timeout expires first.
     pub(crate) async fn unless_idle<T>(&self, result: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(result);
         loop {
             let until = self.until();
             tokio::select! {
                 biased;
-                // Cancel-safe: it is polled in place.
+                // Cancel-safe: the future is pinned outside the loop and polled by reference.
                 result = &mut result => return Some(result),
-                // Cancel-safe: how long to wait is looked up anew.
+                // Cancel-safe: the deadline is recomputed in each iteration.
                 () = sleep_until(until) => if self.until() <= Instant::now() {
                     return None;
                 },
@@ -111,12 +111,12 @@ impl Watched {
         watched
     }
 
-    /// No body, where there was none and it is sent again.
+    /// Creates an empty body, for retrying a request that had no body.
     pub(crate) fn none(pace: Pace) -> Self {
         Self { body: Upload::Whole(Bytes::new()), pace, counted: None }
     }
 
-    /// Takes the body to send it at once. Empty if it is streamed.
+    /// Takes a buffered body, to send it in one piece. Returns no bytes if the body is streamed.
     pub(crate) fn take_whole(&mut self) -> Bytes {
         let Upload::Whole(whole) = &mut self.body else { return Bytes::new() };
         let whole = std::mem::take(whole);

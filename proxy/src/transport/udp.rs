@@ -1,6 +1,8 @@
-//! Datagrams: those of a client go to one target as long as that is there and well, and what it says comes back from the address that was asked.
+//! UDP load balancing. A client's packets go to one target while that target is registered and healthy. Replies are
+//! sent from the address that the client used.
 //!
-//! Anybody can invent clients. So there are [`limits::FLOWS`] of them at most, and a new one takes the place of that which was silent longest.
+//! Source addresses can be spoofed, so there are at most [`limits::FLOWS`] flows, and a new flow evicts the one that
+//! has been idle longest.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -30,34 +32,34 @@ use crate::transport::listener::patiently;
 use crate::transport::tcp;
 use crate::transport::timeout::Pace;
 
-/// More than any datagram has.
+/// The size of a receive buffer, which is larger than any UDP packet.
 const BYTES: usize = 1 << 16;
 
-/// A client, and which address of this host it asks.
+/// A client's address, and the local IP address that it sends to.
 type Ends = (SocketAddrV4, Ipv4Addr);
 
-/// What clients have got, by the port that they ask.
+/// The active UDP flows, keyed by listener port and endpoints. The least recently used flow is evicted first.
 #[derive(Debug)]
 pub(crate) struct Flows(Mutex<LruCache<(u16, Ends), Kept>>);
 
 #[derive(Debug)]
 struct Kept {
     flow: Weak<Flow>,
-    /// The flow ends with it.
+    /// Dropping this sender ends the flow.
     _end: oneshot::Sender<()>,
 }
 
-/// A client and its target.
+/// A UDP flow between one client and its target.
 #[derive(Debug)]
 struct Flow {
     ends: Ends,
     busy: Busy,
-    /// Leads to the target.
+    /// The socket that is connected to the target.
     socket: UdpSocket,
     pace: Pace,
 }
 
-/// Serves a socket until its scope ends.
+/// Receives and forwards UDP packets on `place` until `scope` is cancelled.
 pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
@@ -85,14 +87,14 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
 fn bind(place: SocketAddrV4) -> io::Result<UdpSocket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::DGRAM, flags, None)?;
-    // The address may come later.
+    // Allow binding to a virtual IP that the host does not have yet.
     setsockopt(&socket, IpFreebind, &true)?;
     setsockopt(&socket, Ipv4PacketInfo, &true)?;
     rustix::net::bind(&socket, &place)?;
     UdpSocket::from_std(socket.into())
 }
 
-/// Brings a datagram to the target of its client, or to another one where that has left or is ill.
+/// Forwards a UDP packet to the client's target. Chooses another target if that one was removed or is unhealthy.
 async fn pass(
     traffic: &Traffic,
     port: u16,
@@ -116,7 +118,7 @@ async fn pass(
 }
 
 fn choose(traffic: &Traffic, port: u16, (client, own): Ends) -> Option<Busy> {
-    // Whoever has left since the table was looked at is not in the next one.
+    // Retry if the chosen target was removed after the routing table was read: the next table does not contain it.
     (0..limits::ATTEMPTS).find_map(|_| {
         let routes = traffic.routes();
         let listener = routes.find_datagram(SocketAddrV4::new(own, port))?;
@@ -144,18 +146,19 @@ async fn open(
         let target_leaves = own.target().scope.token().clone();
         let answering = own.pace.unless_idle(own.answer(&outside, &own.pace));
         let is_left = tokio::select! {
-            // In this order: a client that has moved on because its target leaves is still answered by that.
+            // Check the target's removal first, so that its last replies are relayed even if the client already has a
+            // new flow.
             biased;
-            // Cancel-safe: both stay cancelled.
+            // Cancel-safe: both tokens stay cancelled.
             () = target_leaves.cancelled() => true,
             () = port_ends.cancelled() => true,
-            // Cancel-safe: it is over once.
+            // Cancel-safe: this `select!` runs only once.
             _ = ended => false,
-            // Cancel-safe: a datagram is taken only once it is there, and sent on at once.
+            // Cancel-safe: a packet is read only when it is ready, and is forwarded immediately.
             _ = answering => false,
         };
         if is_left {
-            // What was asked before is answered.
+            // Relay the replies to requests that the target has already received.
             let last = Pace::new(limits::LAST_ANSWER);
             last.unless_idle(own.answer(&outside, &last)).await;
         }
@@ -164,7 +167,7 @@ async fn open(
     Ok(flow)
 }
 
-/// The next datagram: its length, and between whom it is.
+/// Receives the next UDP packet. Returns its length, its source address and its destination IP.
 fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
     let mut control = cmsg_space!(in_pktinfo);
     let mut parts = [IoSliceMut::new(buffer)];
@@ -216,14 +219,14 @@ impl Flow {
         self.busy.target()
     }
 
-    /// Brings back what the target says, for as long as it is polled.
+    /// Relays the target's replies to the client for as long as the future is polled.
     async fn answer(&self, outside: &UdpSocket, pace: &Pace) {
         loop {
             if self.socket.readable().await.is_err() {
                 return;
             }
             let mut datagram = Vec::with_capacity(BYTES);
-            // A target where nobody listens says so here; its health is looked at elsewhere.
+            // A closed port on the target shows up as an error here. Ignore it: health checks judge the target.
             if self.socket.try_recv_buf(&mut datagram).is_err() {
                 continue;
             }

@@ -1,8 +1,9 @@
-//! Addresses that this host has for load balancers, on the link of the network that they are of.
+//! Holds the virtual IPs of load balancers on this host, each on the network interface of its subnet.
 //!
-//! Controllers say which, and only one host has each. Two things keep it so when they cannot be asked. The kernel takes an address back that was
-//! not confirmed for [`LIFETIME`], so a host whose proxy is lost stops answering for it. And when two hosts claim an address,
-//! [`Conflicts`] decides which keeps it. [`Takeover`] replaces a holder that is lost while there is no controller.
+//! Controllers assign each address to exactly one host. Two mechanisms preserve that when no controller is reachable.
+//! The kernel removes an address that is not renewed within [`LIFETIME`], so a host whose proxy has died stops
+//! responding for it. And when two hosts claim an address, [`Conflicts`] decides which keeps it. [`Takeover`] replaces
+//! a holder that is lost while there is no controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,39 +25,41 @@ use crate::virtual_ip::arp::{Hardware, Neighbours, Packet};
 use crate::virtual_ip::conflict::{Assignment, Conflicts, Reaction};
 use crate::virtual_ip::takeover::Takeover;
 
-/// How long the kernel keeps an address that is not confirmed, and how often it is.
+/// How long the kernel keeps a virtual IP that is not renewed. The proxy renews it every `CONFIRMATION`.
 const LIFETIME: Duration = Duration::from_secs(3);
 const CONFIRMATION: Duration = Duration::from_secs(1);
 
-/// Rounds are shortened by up to this much, so that proxies do not act at the same moment.
+/// The renewal interval is shortened by a random time up to this limit, so that proxies do not act at the same moment.
 const JITTER_MS: u64 = 200;
 
-/// How long it keeps one while this program is restarted.
+/// How long the kernel keeps a virtual IP while the proxy restarts.
 const RESTART: Duration = Duration::from_secs(10);
 
-/// How long a proxy that has just begun waits for a controller, before it takes what it had before.
+/// How long a newly started proxy waits for a controller before it claims the virtual IPs in its cached routing table.
 const HESITATION: Duration = Duration::from_secs(3);
 
-/// As often is told that an address has come, and as seldom that it is still there.
+/// The number of initial renewals of a virtual IP that always send an ARP announcement. `TOLD_EVERY` is the later
+/// interval, in renewals.
 const TOLD_AT_FIRST: u32 = 3;
 const TOLD_EVERY: u32 = 10;
 
-/// By which people know whose it is, in `ip address`.
+/// The label that identifies Berth's virtual IPs in the output of `ip address`.
 const LABEL: &str = "berth-lb";
 
-/// What a process may do, in `/proc/self/status`. Source: capabilities(7), and the numbers in linux/capability.h.
+/// The bits of `CAP_NET_ADMIN` and `CAP_NET_RAW` in the capability mask of `/proc/self/status`. Source:
+/// capabilities(7), and the numbers in linux/capability.h.
 const NEEDED: u64 = 1 << 12 | 1 << 13;
 
-/// A link of this host.
+/// A network interface of this host.
 #[derive(Debug)]
 struct Link {
     name: String,
     hardware: LinkAddr,
-    /// Its addresses and masks.
+    /// The interface's IPv4 addresses, each with its netmask.
     networks: Vec<(Ipv4Addr, Ipv4Addr)>,
 }
 
-/// The addresses that this host has.
+/// The state of the virtual IPs on this host.
 struct Host {
     traffic: Traffic,
     kernel: Handle,
@@ -64,22 +67,22 @@ struct Host {
     held: BTreeMap<Ipv4Addr, Held>,
     conflicts: Conflicts,
     takeover: Takeover,
-    /// Addresses that were taken over since the last session.
+    /// The virtual IPs that this proxy has taken over since it lost its controller session.
     taken: BTreeSet<Ipv4Addr>,
     wanted: watch::Receiver<Assignment>,
     told: Option<Instant>,
 }
 
-/// An address on a link of this host.
+/// A virtual IP that this host holds on one of its interfaces.
 #[derive(Default)]
 struct Held {
-    /// Another host has probed for it since the last confirmation.
+    /// Whether another host has sent an ARP probe for the address since its last renewal.
     is_probed: bool,
     link: u32,
     confirmations: u32,
 }
 
-/// Whether this process may give addresses to links.
+/// Whether this process has the capabilities that it needs to hold virtual IPs.
 pub(crate) fn is_allowed() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -87,10 +90,10 @@ pub(crate) fn is_allowed() -> bool {
     effective & NEEDED == NEEDED
 }
 
-/// Has the host have the addresses that are wanted, until the end.
+/// Keeps this host's virtual IPs in line with its assignment until `token` is cancelled.
 pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Result<()> {
     let mut wanted = traffic.addresses();
-    // Most proxies never get any.
+    // Most proxies never get a virtual IP, so wait for one before opening any socket.
     let can_hold = is_allowed();
     let is_needed = |all: &Assignment| !all.addresses.is_empty() || can_hold && !all.served.is_empty();
     let first = token.run_until_cancelled(wanted.wait_for(is_needed)).await;
@@ -112,18 +115,18 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
         told: None,
     };
     tokio::select! {
-        // Cancel-safe: it stays cancelled.
+        // Cancel-safe: the token stays cancelled.
         () = token.cancelled() => {}
-        // Not cancel-safe, and need not be: what it did is done again below.
+        // Not cancel-safe, which is harmless: the addresses are set again below.
         () = host.follow() => {}
-        // Without it nothing can be asked of the kernel.
+        // Netlink requests complete only while this connection is polled.
         () = &mut connection => return Err(io::Error::other("the netlink connection closed")),
     }
     let all = if is_back_soon { host.wanted.borrow().addresses.clone() } else { BTreeSet::new() };
     tokio::select! {
-        // Not cancel-safe, and need not be: the process ends.
+        // Not cancel-safe, which is harmless: the process is exiting.
         () = host.have(&all, RESTART) => Ok(()),
-        // As above.
+        // Not cancel-safe, which is harmless: the process is exiting.
         () = connection => Ok(()),
     }
 }
@@ -131,7 +134,7 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
 // === impl Host ===
 
 impl Host {
-    /// Has what is wanted, for ever.
+    /// Adds, renews and removes virtual IPs to match the assignment, and handles ARP packets. Never returns.
     async fn follow(&mut self) {
         let began = Instant::now();
         loop {
@@ -151,11 +154,11 @@ impl Host {
             let next = Instant::now() + CONFIRMATION.saturating_sub(jitter);
             loop {
                 tokio::select! {
-                    // Cancel-safe: a change that was not seen is seen the next time.
+                    // Cancel-safe: an unseen change is reported by the next call.
                     _ = self.wanted.changed() => break,
-                    // Cancel-safe: all are confirmed anew.
+                    // Cancel-safe: the deadline is fixed, and the next round renews all addresses.
                     () = sleep_until(next) => break,
-                    // Cancel-safe: see there.
+                    // Cancel-safe: `hear` reads a frame only when it is ready.
                     heard = self.neighbours.hear() => if let Ok((packet, link)) = heard
                         && self.receive(&packet, link) == Reaction::Yield
                     {
@@ -166,7 +169,8 @@ impl Host {
         }
     }
 
-    /// One round without a session: takes over the addresses that have no holder, and probes for the others.
+    /// Runs one round without a controller session: takes over the virtual IPs that have no holder, and probes for the
+    /// others.
     fn watch_holders(&mut self, assignment: &Assignment) {
         let Ok(links) = links() else { return };
         self.taken.retain(|address| assignment.served.contains(address));
@@ -178,19 +182,19 @@ impl Host {
             self.conflicts.forget(address);
             self.taken.insert(address);
         }
-        // Probing for its own addresses makes a second holder announce itself as soon as a partition heals.
+        // Probing for this host's own addresses makes a second holder announce itself as soon as a partition heals.
         for address in round.probe.union(&own) {
             if let Some(link) = links.iter().find(|link| link.reaches(*address))
                 && let Err(error) = self.neighbours.probe(&link.hardware, *address)
             {
-                // A probe that was not sent proves nothing.
+                // A probe that was not sent must not count as unanswered.
                 self.takeover.answered(*address);
                 self.tell(&format!("cannot send an ARP probe for {address}: {error}"));
             }
         }
     }
 
-    /// Gives the host these addresses for so long, and takes all others of ours away.
+    /// Adds or renews the `wanted` virtual IPs for `lifetime`, and removes all others that this proxy holds.
     async fn have(&mut self, wanted: &BTreeSet<Ipv4Addr>, lifetime: Duration) {
         let links = match links() {
             Ok(links) => links,
@@ -233,7 +237,7 @@ impl Host {
         self.traffic.is_told().then(|| self.wanted.borrow().revision)
     }
 
-    /// Reacts to a packet that arrived on the link with this index.
+    /// Reacts to an ARP packet that arrived on the interface with this index.
     fn receive(&mut self, packet: &Packet, index: usize) -> Reaction {
         let Packet { is_request, sender, source, target, .. } = *packet;
         let is_neighbour = |address| shared_link(address, sender, index).is_some();
@@ -252,10 +256,10 @@ impl Host {
         if target.is_unspecified() { Reaction::Ignore } else { self.dispute(packet, index) }
     }
 
-    /// Reacts to the sender's claim to its source address.
+    /// Reacts to an ARP packet in which another host claims its source address.
     fn dispute(&mut self, claim: &Packet, index: usize) -> Reaction {
         let address = claim.source;
-        // A proxy that starts from its cache leaves an address to the host that has taken it over.
+        // A proxy that starts from its cached routing table leaves a virtual IP to the host that has taken it over.
         let is_cached = !self.traffic.is_told() && self.wanted.borrow().addresses.contains(&address);
         if !is_cached && !self.held.contains_key(&address) && !self.conflicts.is_lost(address) {
             return Reaction::Ignore;
@@ -292,7 +296,7 @@ impl Host {
     async fn remove(&self, link: u32, address: Ipv4Addr) -> Result<(), rtnetlink::Error> {
         let message = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32);
         match self.kernel.address().del(message.build()).execute().await {
-            // It has already expired.
+            // The address has already expired.
             Err(rtnetlink::Error::NetlinkError(error))
                 if error.to_io().kind() == io::ErrorKind::AddrNotAvailable =>
             {
@@ -302,7 +306,7 @@ impl Host {
         }
     }
 
-    /// Tells what is wrong, once a minute.
+    /// Logs a warning about a virtual IP, at most once a minute.
     fn tell(&mut self, text: &str) {
         if self.told.is_none_or(|at| at.elapsed() >= limits::BIND_TOLD) {
             warn!(reason = text, "a virtual IP may be unreachable");
@@ -318,7 +322,7 @@ impl Link {
         u32::try_from(self.hardware.ifindex()).unwrap_or(0)
     }
 
-    /// Whether an address is of one of its networks.
+    /// Whether `address` is in one of this interface's subnets.
     fn reaches(&self, address: Ipv4Addr) -> bool {
         let is_in = |(own, mask): &(Ipv4Addr, Ipv4Addr)| {
             *mask != Ipv4Addr::BROADCAST && (*own & *mask) == (address & *mask)
@@ -327,15 +331,15 @@ impl Link {
     }
 }
 
-/// The link with this index, if it is in the address's subnet and the sender is another host. A container on a local bridge must not
-/// move an address.
+/// Returns the interface with this index, if it is in the address's subnet and the sender is another host. A container
+/// on a local bridge must not be able to move a virtual IP.
 fn shared_link(address: Ipv4Addr, sender: Hardware, index: usize) -> Option<Link> {
     let links = links().ok()?;
     let is_own = links.iter().any(|link| link.hardware.addr() == Some(sender));
     links.into_iter().find(|link| !is_own && link.hardware.ifindex() == index && link.reaches(address))
 }
 
-/// The links of this host that have neighbours.
+/// Returns this host's interfaces that have an Ethernet address.
 fn links() -> io::Result<Vec<Link>> {
     let all: Vec<_> = getifaddrs()?.collect();
     let ipv4 = |given: &Option<SockaddrStorage>| Some(given.as_ref()?.as_sockaddr_in()?.ip());
@@ -350,8 +354,8 @@ fn links() -> io::Result<Vec<Link>> {
     Ok(with_neighbours.map(link).collect())
 }
 
-/// Whether this confirmation of an address is announced. A proxy without a session does not repeat its announcement: in a
-/// partition it would draw clients away from a new holder that it cannot hear.
+/// Whether this renewal of a virtual IP sends an ARP announcement. A proxy without a controller session stops after the
+/// first few: in a partition it would draw clients away from a new holder that it cannot hear.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
     // The previous holder may still announce the address during the seconds until it loses its session.
     let is_due = confirmations < TOLD_EVERY || confirmations.is_multiple_of(TOLD_EVERY);
@@ -373,7 +377,7 @@ mod tests {
     #[test]
     fn an_address_belongs_to_the_link_of_its_network() {
         let hardware = links().expect("read").into_iter().map(|link| link.hardware).next();
-        // Where there is no such link there is nothing to choose.
+        // Skip the test on a machine without an Ethernet interface.
         let Some(hardware) = hardware else { return };
         let networks = vec![
             (Ipv4Addr::new(10, 1, 0, 1), Ipv4Addr::new(255, 255, 0, 0)),

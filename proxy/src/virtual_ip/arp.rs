@@ -1,4 +1,5 @@
-//! Telling the neighbours of a link which host has an address, and hearing when another one says that it does. Source: RFC 826 and RFC 5227.
+//! Sends and receives ARP packets, to announce this host's virtual IPs and to detect other hosts that claim them.
+//! Source: RFC 826 and RFC 5227.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -9,22 +10,23 @@ use rustix::net::{AddressFamily, Protocol, RawProtocol, SocketFlags, SocketType,
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Of Ethernet.
+/// An Ethernet (MAC) address.
 pub(crate) type Hardware = [u8; 6];
 
-/// What frames of this kind have as their type. Source: RFC 826.
+/// The EtherType of ARP. Source: RFC 826.
 const KIND: u16 = 0x0806;
-/// Ethernet and IPv4, and the lengths of their addresses.
+/// The start of the ARP header: hardware type Ethernet, protocol type IPv4, and the lengths of their addresses.
 const BETWEEN: [u8; 6] = [0, 1, 8, 0, 6, 4];
 const EVERYBODY: Hardware = [0xff; 6];
-/// Of the frame, and in it: where a sender stands.
+/// The length of an ARP announcement frame, including the marker and revision in its padding.
 const BYTES: usize = 56;
 const SENDER: usize = 22;
-/// Where the operation and the target's IP address are.
+/// The offset of the ARP operation in the frame.
 const OPERATION: usize = 20;
 const TARGET: usize = 38;
 const REQUEST: [u8; 2] = [0, 1];
-/// Where the padding starts, which other hosts ignore. Proxies put this marker and the revision of their assignment there.
+/// The offset of the frame's padding, which other hosts ignore. Proxies put `MARKER` and the revision of their
+/// assignment there.
 const PADDING: usize = 42;
 const MARKER: &[u8] = b"berth1";
 
@@ -35,11 +37,11 @@ pub(crate) struct Packet {
     pub(crate) sender: Hardware,
     pub(crate) source: Ipv4Addr,
     pub(crate) target: Ipv4Addr,
-    /// 0 unless it comes from a proxy with a controller session.
+    /// The revision of the sender's virtual IP assignment. 0 unless the sender is a proxy with a controller session.
     pub(crate) revision: u64,
 }
 
-/// Hears and tells what there is to say of addresses, on all links. To the runtime it is like any socket for datagrams.
+/// A raw socket for ARP on all interfaces. It is wrapped in a `UdpSocket` only so that Tokio can poll it.
 #[derive(Debug)]
 pub(crate) struct Neighbours(UdpSocket);
 
@@ -53,21 +55,22 @@ impl Neighbours {
         Ok(Self(UdpSocket::from_std(socket.into())?))
     }
 
-    /// Says on a link that its host has an address now.
+    /// Broadcasts a gratuitous ARP on `link`, announcing that this host has `address`.
     pub(crate) fn tell(&self, link: &LinkAddr, address: Ipv4Addr, revision: u64) -> io::Result<()> {
         let frame = announcement(link.addr().unwrap_or_default(), address, revision);
         sendto(self.0.as_raw_fd(), &frame, link, MsgFlags::empty())?;
         Ok(())
     }
 
-    /// Asks whether another host has an address, without changing any ARP cache.
+    /// Sends an ARP probe, which checks whether another host has `address` without changing any ARP cache.
     pub(crate) fn probe(&self, link: &LinkAddr, address: Ipv4Addr) -> io::Result<()> {
         let frame = request(link.addr().unwrap_or_default(), Ipv4Addr::UNSPECIFIED, address);
         sendto(self.0.as_raw_fd(), &frame, link, MsgFlags::empty())?;
         Ok(())
     }
 
-    /// The next packet, and the index of the link that it came on. Cancel-safe: a frame is taken only once it is there.
+    /// Returns the next ARP packet and the index of the interface that received it. Cancel-safe: a frame is read only
+    /// when it is ready.
     pub(crate) async fn hear(&self) -> io::Result<(Packet, usize)> {
         let mut frame = [0; BYTES];
         loop {
@@ -80,7 +83,7 @@ impl Neighbours {
     }
 }
 
-/// To everybody: a question about the own address, which those that know it learn from.
+/// Builds a gratuitous ARP: a broadcast request for the sender's own address, which updates existing ARP cache entries.
 fn announcement(own: Hardware, address: Ipv4Addr, revision: u64) -> Vec<u8> {
     let mut frame = request(own, address, address);
     frame.extend(MARKER);
@@ -93,7 +96,7 @@ fn request(own: Hardware, source: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     [&header[..], &own, &source.octets(), &[0; 6], &target.octets()].concat()
 }
 
-/// `None` if the frame is truncated or not ARP for IPv4.
+/// Parses an Ethernet frame. Returns `None` if it is truncated or not ARP for IPv4.
 pub(crate) fn parse(frame: &[u8]) -> Option<Packet> {
     let begins = [&KIND.to_be_bytes()[..], &BETWEEN].concat();
     if !frame.get(12..)?.starts_with(&begins) {

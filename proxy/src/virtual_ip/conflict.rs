@@ -1,7 +1,8 @@
-//! Which host keeps a virtual IP when two claim it.
+//! Decides which host keeps a virtual IP when two claim it.
 //!
-//! A proxy without a controller session yields to any claim. Between proxies with sessions the later revision wins, because the other's
-//! controller may be cut off without knowing it. Other claims are answered, at a limited rate so that two hosts cannot flood the link.
+//! A proxy without a controller session yields to any claim. Between proxies with sessions the later revision wins,
+//! because the other proxy's controller may be cut off without knowing it. Against other claims the proxy announces the
+//! address again, at a limited rate so that two hosts cannot flood the link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,10 +11,10 @@ use std::time::Duration;
 use berth_proto::traffic::v1::{Listener, Table};
 use tokio::time::Instant;
 
-/// The shortest time between two answers to claims of one address.
+/// The minimum time between two announcements that defend one virtual IP against another host's claim.
 const DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a winning claim counts. Its sender repeats it every 10 s.
+/// How long another host's winning claim to a virtual IP stays valid. That host repeats it every 10 s.
 const CLAIM_LIFETIME: Duration = Duration::from_secs(15);
 
 /// The addresses that a controller has assigned to this proxy, at a revision of the state. Older controllers send revision 0.
@@ -25,7 +26,7 @@ pub(crate) struct Assignment {
     pub(crate) served: BTreeSet<Ipv4Addr>,
 }
 
-/// What to do about another host's claim.
+/// The reaction to another host's claim to a virtual IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reaction {
     Yield,
@@ -33,10 +34,11 @@ pub(crate) enum Reaction {
     Ignore,
 }
 
-/// See the module. In its methods `own` is the revision of this proxy's assignment, or `None` without a session.
+/// Tracks other hosts' claims to virtual IPs. In its methods, `own` is the revision of this proxy's assignment, or
+/// `None` without a controller session.
 #[derive(Debug, Default)]
 pub(crate) struct Conflicts {
-    /// The revision and time of the winning claim.
+    /// The virtual IPs lost to another host, with the revision and time of the winning claim.
     lost: BTreeMap<Ipv4Addr, (u64, Instant)>,
     defended: BTreeMap<Ipv4Addr, Instant>,
 }
@@ -79,7 +81,7 @@ impl Conflicts {
         self.lost.retain(|_, (claimed, at)| own > 0 && *claimed > own && at.elapsed() < CLAIM_LIFETIME);
     }
 
-    /// Forgets the claim of a host that no longer answers.
+    /// Forgets the claim of a host that has stopped responding to ARP probes.
     pub(crate) fn forget(&mut self, address: Ipv4Addr) {
         self.lost.remove(&address);
     }

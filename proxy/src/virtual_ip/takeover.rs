@@ -1,7 +1,8 @@
-//! When a proxy without a controller session takes over a virtual IP.
+//! Decides when a proxy without a controller session takes over a virtual IP.
 //!
-//! Its own ARP probes must go unanswered, and a witness (another proxy, a client or a router) must keep requesting the address too.
-//! Without a witness this host may be the one that is cut off, and would draw clients away from a healthy holder.
+//! Its own ARP probes must go unanswered, and a witness (another proxy, a client or a router) must keep requesting the
+//! address too. Without a witness this host may be the one that is cut off, and would draw clients away from a healthy
+//! holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -12,34 +13,35 @@ use tokio::time::Instant;
 
 use crate::virtual_ip::arp::Hardware;
 
-/// Rounds without a sign of the holder before probing starts. This keeps answered probes more than [`RETRY_GAP`] apart.
+/// The number of rounds without a packet from the holder before probing starts. This keeps answered probes more than
+/// [`RETRY_GAP`] apart.
 const PROBE_AFTER: u64 = 3;
-/// Rounds before a takeover, plus a random number below [`STAGGER`].
+/// The number of silent rounds before a virtual IP is taken over. A random number below [`STAGGER`] is added.
 const TAKE_AFTER: u64 = 6;
 const STAGGER: u64 = 3;
 
-/// Requests from one host that are closer than this are retries. Hosts retry about once a second.
+/// ARP requests from one host that are closer together than this count as retries. Hosts retry about once a second.
 const RETRY_GAP: Duration = Duration::from_secs(2);
-/// How long a host must have retried to be a witness.
+/// How long a host must have retried its ARP request to count as a witness that the address has no holder.
 const RETRY_SPAN: Duration = Duration::from_millis(1_500);
-/// Hosts that are tracked per address.
+/// The maximum number of requesting hosts that are tracked per virtual IP.
 const REQUESTERS: usize = 64;
 
-/// The virtual IPs that are watched while there is no session.
+/// The virtual IPs that are watched for a lost holder while there is no controller session.
 #[derive(Debug, Default)]
 pub(crate) struct Takeover {
     silent: BTreeMap<Ipv4Addr, Silence>,
 }
 
-/// What has happened since an address's holder was last heard.
+/// The rounds and ARP requests since the last packet from a virtual IP's holder.
 #[derive(Debug, Default)]
 struct Silence {
     rounds: u64,
-    /// The first and the latest request of each host.
+    /// The times of the first and the latest ARP request from each host.
     requests: BTreeMap<Hardware, (Instant, Instant)>,
 }
 
-/// What to do in one round.
+/// The virtual IPs to probe and to take over in one round.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub(crate) probe: BTreeSet<Ipv4Addr>,
@@ -49,7 +51,8 @@ pub(crate) struct Round {
 // === impl Takeover ===
 
 impl Takeover {
-    /// Called about once a second with the addresses to watch. It counts rounds, so time spent frozen is not silence.
+    /// Decides which `watched` addresses to probe or take over. Called about once a second. It counts rounds instead of
+    /// time, so a frozen process does not mistake its pause for the holder's silence.
     pub(crate) fn round(&mut self, watched: &BTreeSet<Ipv4Addr>, entropy: &Entropy) -> Round {
         self.silent.retain(|address, _| watched.contains(address));
         let mut round = Round::default();
@@ -68,12 +71,12 @@ impl Takeover {
         round
     }
 
-    /// Another host has the address.
+    /// Records that another host holds the address.
     pub(crate) fn answered(&mut self, address: Ipv4Addr) {
         self.silent.remove(&address);
     }
 
-    /// Another host is looking for the address.
+    /// Records that another host has sent an ARP request for the address.
     pub(crate) fn requested(&mut self, address: Ipv4Addr, sender: Hardware) {
         let Some(Silence { requests, .. }) = self.silent.get_mut(&address) else { return };
         requests.retain(|_, (_, latest)| latest.elapsed() < RETRY_GAP);
@@ -94,7 +97,7 @@ mod tests {
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
 
-    /// The round of the takeover, given which host requests the address in each round.
+    /// Returns the round in which the address is taken over, given which host requests it in each round.
     async fn taken_in(seed: u64, has_holder: bool, requester: fn(u8) -> Option<u8>) -> Option<u8> {
         let (mut takeover, entropy) = (Takeover::default(), Entropy::seeded(seed));
         for number in 1..60 {

@@ -1,4 +1,4 @@
-//! Which target each algorithm chooses.
+//! Tests of which target each balancing algorithm chooses.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use wire::TargetHealth;
 use super::*;
 use crate::balancing::target::Way;
 
-/// A group whose targets are named by their ports, from 1. With `interval_ms` 0 they are healthy, otherwise initial.
+/// Builds a group whose targets have the ports 1 to `count`. They start as healthy if `interval_ms` is 0, and as
+/// initial otherwise.
 fn group(told: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
     let (shutdown, signal) = (Shutdown::new(), Arc::<Signal>::default());
     let target = |port: u16| {
@@ -30,7 +31,7 @@ fn counts(group: &Group, requests: usize) -> BTreeMap<u16, usize> {
     counts
 }
 
-/// How many requests each of three targets gets. The first has a request in progress.
+/// Returns how many requests each of three targets receives. The first target has a request in flight.
 fn drawn(told: &wire::TargetGroup, healthy: &[u16], requests: usize) -> BTreeMap<u16, usize> {
     let group = group(told, 3, 1);
     for target in group.targets().iter() {

@@ -1,4 +1,4 @@
-//! Updates, the reports that follow them, and the cache, on a proxy without sockets.
+//! Tests of routing table updates, the resulting reports and the cache, on a proxy without sockets.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::control::reporter::Reporter;
 use crate::health::fallback;
 
-/// A group whose targets have these ports. Target 9 has no verdict.
+/// Builds a group entry whose targets have these ports. The target on port 9 has no health verdict.
 fn group(key: u64, ports: &[u16], is_checked_elsewhere: bool) -> wire::Entry {
     let check = wire::HealthCheck { interval_ms: 5_000, timeout_ms: 1_000, ..wire::HealthCheck::default() };
     let group = wire::TargetGroup {
@@ -26,7 +26,7 @@ fn group(key: u64, ports: &[u16], is_checked_elsewhere: bool) -> wire::Entry {
     wire::Entry { key, version, kind: EntryKind::TargetGroup.into(), body: group.written(), handover: None }
 }
 
-/// A listener that forwards to the group whose key is 100 less than its port.
+/// Builds a listener entry that forwards to the group whose key is `port - 100`.
 fn listener(port: u32) -> wire::Entry {
     let shares = vec![wire::Share { target_group: (port - 100).to_string(), weight: 1 }];
     let body = wire::Listener { port, shares, ..wire::Listener::default() }.written();
@@ -46,7 +46,7 @@ fn proxy(entries: Vec<wire::Entry>) -> (Replica, Traffic) {
     (replica, traffic)
 }
 
-/// The ports that get requests.
+/// Returns the ports of the targets that receive requests.
 fn used(traffic: &Traffic, arn: &str) -> Vec<u16> {
     let routes = traffic.routes();
     let next = |_| Some(routes.groups.get(arn)?.next(&[], traffic.entropy())?.address.port());
@@ -171,7 +171,7 @@ async fn the_cache_grows_by_each_update_and_survives_damage_at_any_byte() {
             "byte {at}"
         );
     }
-    // An older controller sends whole tables.
+    // An older controller sends full tables instead of updates.
     let target_groups = vec![wire::TargetGroup::read(&group(1, &[7], false).body).unwrap()];
     replica.apply(wire::Table { target_groups, ..wire::Table::default() }, &traffic);
     assert!(!path.exists() && replica.digests().is_empty());

@@ -1,4 +1,4 @@
-//! What a proxy sends to a controller that lets it wait.
+//! Tests of what a proxy sends to a busy controller that delays its first table.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use tonic::{Request, Response};
 
 use super::*;
 
-/// Passes on the reports of each session, and never sends a table.
+/// A mock controller that hands each session's reports to the test, and never sends a table.
 #[derive(Clone)]
 struct Busy(mpsc::Sender<Streaming<Report>>);
 

@@ -11,14 +11,14 @@ use super::head::Framing;
 use super::invalid;
 use crate::limits::{CHUNK_METADATA_BYTES, HEADERS};
 
-/// The position in a body.
+/// An incremental decoder of an HTTP/1.1 response body.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     state: State,
     extension_bytes: usize,
 }
 
-/// What comes next. The numbers are the bytes that are left, and never 0.
+/// The part of the body that the decoder expects next. The numbers are remaining bytes, and never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Length(u64),
@@ -47,7 +47,7 @@ impl Decoder {
         self.state == State::Done
     }
 
-    /// The length of the rest, if it is known.
+    /// Returns the remaining length of the body, if it is known.
     pub(crate) fn remaining(&self) -> Option<u64> {
         match self.state {
             State::Length(left) => Some(left),
@@ -56,7 +56,7 @@ impl Decoder {
         }
     }
 
-    /// The target has closed the connection, which ends only a body without framing.
+    /// Records that the target closed the connection. This is an error unless the body is delimited by the close.
     pub(crate) fn close(&mut self) -> io::Result<()> {
         if self.state != State::UntilClose {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -65,7 +65,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Removes the next frame from `unread`. `None` if the body is done or more input is needed.
+    /// Removes the next frame from `unread`. Returns `None` if the body has ended or more input is needed.
     pub(crate) fn next(&mut self, unread: &mut Bytes) -> io::Result<Option<Frame<Bytes>>> {
         while !unread.is_empty() {
             match self.state {
@@ -107,7 +107,7 @@ impl Decoder {
         Frame::data(data)
     }
 
-    /// Reads the line before a chunk, without its line feed. Extensions are dropped.
+    /// Parses a chunk's size line, given without its line feed. Chunk extensions are dropped.
     fn size(&mut self, line: &[u8]) -> Option<u64> {
         let line = line.strip_suffix(b"\r")?;
         let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count());
@@ -121,7 +121,7 @@ impl Decoder {
     }
 }
 
-/// Fails if the end of a line or of the trailers is, or will be, too far away.
+/// Fails if a chunk's size line or the trailers exceed the size limit, or will exceed it once they are complete.
 fn within_limit(end: Option<usize>, unread: &[u8]) -> io::Result<Option<usize>> {
     if end.unwrap_or(unread.len()) < CHUNK_METADATA_BYTES {
         Ok(end)

@@ -1,4 +1,4 @@
-//! The relay's side of a client connection: it takes complete requests and writes responses.
+//! The relay's side of a client connection: it reads complete requests and writes responses.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -18,15 +18,15 @@ use super::{invalid, poll_append};
 use crate::limits::{COPIED_BYTES, GATHER, HEAD_BYTES};
 use crate::transport::socket::Stream;
 
-/// See the module.
+/// A client connection that the relay serves.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) stream: Stream,
-    /// Starts at the first byte of a request.
+    /// The buffered input, which starts at the first byte of a request.
     pub(crate) unread: Bytes,
 }
 
-/// What follows a response.
+/// Whether the connection stays open after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum After {
     KeepAlive,
@@ -42,7 +42,7 @@ impl Peer {
         poll_append(&mut self.stream, context, &mut self.unread, room)
     }
 
-    /// The request that has started to arrive, or `None` if hyper must read it.
+    /// Reads the request that has started to arrive. Returns `None` if hyper must read it instead.
     pub(crate) async fn request(&mut self) -> io::Result<Option<Request>> {
         let mut deadline = None;
         loop {
@@ -59,7 +59,8 @@ impl Peer {
         }
     }
 
-    /// Ready when the client has disconnected, which cancels its request. As in hyper, a pipelined request hides that.
+    /// Completes when the client has disconnected, which cancels its request. As in hyper, a disconnect goes unnoticed
+    /// while a pipelined request is buffered.
     pub(crate) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         if !self.unread.is_empty() {
             return Poll::Pending;
@@ -71,7 +72,8 @@ impl Peer {
         }
     }
 
-    /// Sends a response. What is ready together is written together. After an error the connection must be dropped.
+    /// Sends a response, combining the parts that are ready into one write. After an error, the connection must be
+    /// dropped.
     pub(crate) async fn respond<B>(
         &mut self,
         (response, spelling): (Response<B>, Spelling),
@@ -93,13 +95,14 @@ impl Peer {
         drop(spelling);
         let copied = self.copy(&mut body, framing, &mut out).await;
         drop(body);
-        // The client gets as much as there is of a response that breaks off.
+        // If the body was cut off, the client still gets the part that arrived.
         self.flush(&mut out).await?;
         copied?;
         Ok(if is_upgrade || framing == Framing::UntilClose { After::Close } else { After::KeepAlive })
     }
 
-    /// Leaves the last bytes in `out`. Trailers are dropped: a client that accepts them sends `TE`, and is served by hyper.
+    /// Copies a response body to the client, leaving the last bytes in `out` for the caller to flush. Trailers are
+    /// dropped: a client that accepts them sends `TE`, and is served by hyper.
     async fn copy<B>(&mut self, body: &mut B, mut framing: Framing, out: &mut Vec<u8>) -> io::Result<()>
     where
         B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Unpin,

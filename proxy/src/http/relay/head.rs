@@ -18,7 +18,7 @@ use super::invalid;
 use crate::http::escape;
 use crate::limits::{HEAD_BYTES, HEADERS, RELAYED_HEADERS};
 
-/// How the sender wrote a message's header names and reason phrase, which the receiver gets unchanged.
+/// The original spelling of a message's header names and reason phrase, which is forwarded unchanged.
 #[derive(Debug, Default)]
 pub(crate) struct Spelling {
     head: Bytes,
@@ -36,14 +36,14 @@ pub(crate) struct Request {
     pub(crate) is_last: bool,
 }
 
-/// Why the relay does not take a request.
+/// The reason that the relay does not handle a request itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Declined {
     Incomplete,
     Unusual,
 }
 
-/// Where the body of a response ends.
+/// How the end of a response body is determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
     Length(u64),
@@ -58,10 +58,11 @@ pub(crate) struct Reply {
     pub(crate) spelling: Spelling,
 }
 
-/// Room for the headers that the proxy adds.
+/// The spare capacity for the headers that the proxy adds.
 const ADDED_HEADERS: usize = 5;
 
-/// Removes the first request from `unread`, if it is complete and ordinary. Otherwise `unread` stays as it is.
+/// Parses and removes the first request from `unread`, if it is complete and the relay supports it. Otherwise `unread`
+/// is unchanged.
 pub(crate) fn parse_request(unread: &mut Bytes) -> Result<Request, Declined> {
     let mut fields = [const { MaybeUninit::uninit() }; RELAYED_HEADERS];
     let mut parsed = httparse::Request::new(&mut []);
@@ -83,7 +84,7 @@ pub(crate) fn parse_request(unread: &mut Bytes) -> Result<Request, Declined> {
 /// Removes the head of a response from `unread`, if it is complete.
 pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
     let mut config = ParserConfig::default();
-    // RFC 9112, section 5, has a proxy repair these two faults.
+    // RFC 9112, section 5, requires a proxy to repair these two syntax errors.
     config.allow_spaces_after_header_name_in_responses(true);
     config.allow_obsolete_multiline_headers_in_responses(true);
     let (mut few, mut many) = ([const { MaybeUninit::uninit() }; RELAYED_HEADERS], Vec::new());
@@ -97,7 +98,7 @@ pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
     let Status::Complete(length) = status.map_err(io::Error::other)? else { return Ok(None) };
     let (headers, mut spelling) =
         headers(unread, parsed.headers, 0).ok_or_else(|| invalid("invalid header"))?;
-    // httparse replaces a phrase that is not ASCII by an empty string from elsewhere.
+    // httparse replaces a non-ASCII reason phrase with an empty string that does not point into `unread`.
     spelling.reason = Some(parsed.reason.filter(|it| !it.is_empty()).map_or(0..0, |it| range(unread, it)));
     let (mut head, ()) = Response::new(()).into_parts();
     head.status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(io::Error::other)?;
@@ -107,7 +108,7 @@ pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
     Ok(Some(Reply { head, spelling }))
 }
 
-/// A request for a target, with its body.
+/// Serialises a request for a target, including its body.
 pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(512 + body.len());
     append(&mut out, [head.method.as_str().as_bytes(), b" ", head.uri.path().as_bytes()]);
@@ -134,7 +135,8 @@ pub(crate) fn write_request(head: &request::Parts, spelling: &Spelling, body: &[
     out
 }
 
-/// Writes the head of a response whose body has this length, if that is known, and returns how the body must be sent.
+/// Writes the head of a response, given the body's length if it is known. Returns the framing with which the body must
+/// be sent.
 pub(crate) fn write_response(
     out: &mut Vec<u8>,
     (head, spelling): (&response::Parts, &Spelling),
@@ -159,7 +161,7 @@ pub(crate) fn write_response(
     let (mut digits, mut has_length, mut has_date) = (itoa::Buffer::new(), false, false);
     for (name, spelled, value) in spelling.of(&head.headers) {
         let value = match (name, framing) {
-            // It describes the body that a GET would have.
+            // For HEAD, Content-Length describes the body that a GET would return.
             (&CONTENT_LENGTH, _) if is_head && !has_length => value.as_bytes(),
             (&CONTENT_LENGTH, Framing::Length(length @ 1..)) if !has_length => {
                 digits.format(length).as_bytes()
@@ -214,7 +216,7 @@ impl Reply {
         }
     }
 
-    /// Whether the target accepts another request on the connection.
+    /// Returns whether the target accepts another request on the connection.
     pub(crate) fn keeps_alive(&self) -> bool {
         let response::Parts { status, version, headers, .. } = &self.head;
         *status != StatusCode::SWITCHING_PROTOCOLS
@@ -226,7 +228,7 @@ impl Reply {
 // === impl Spelling ===
 
 impl Spelling {
-    /// Every header with its name as the sender wrote it. The nth value of a name gets the nth spelling.
+    /// Returns every header with its name as the sender spelled it. The nth value of a name gets the nth spelling.
     fn of<'a>(
         &'a self,
         headers: &'a HeaderMap,
@@ -250,7 +252,7 @@ impl Spelling {
     }
 }
 
-/// The head of a request and the length of its body, unless anything about it is left to hyper.
+/// Returns the head of a request and the length of its body, or `None` if the request must be left to hyper.
 fn ordinary(all: &Bytes, parsed: &httparse::Request<'_, '_>) -> Option<(request::Parts, Spelling, usize)> {
     let target = parsed.path?.as_bytes();
     let method = Method::from_bytes(parsed.method?.as_bytes()).ok()?;
@@ -287,18 +289,19 @@ fn headers(all: &Bytes, fields: &[Header<'_>], spare: usize) -> Option<(HeaderMa
     Some((headers, Spelling { head: all.clone(), names, reason: None }))
 }
 
-/// Joins the lines of a value. Source: RFC 9112, section 5.2.
+/// Joins the lines of a folded header value. Source: RFC 9112, section 5.2.
 fn unfold(value: &[u8]) -> Vec<u8> {
     value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b' ')
 }
 
-/// Where a part of `all` is.
+/// Returns the position of `part`, which must be a subslice of `all`.
 fn range(all: &[u8], part: &str) -> Range<usize> {
     let start = part.as_ptr().addr() - all.as_ptr().addr();
     start..start + part.len()
 }
 
-/// Digits only. hyper reserves the two largest numbers.
+/// Parses a length that consists only of digits. The two largest `u64` values are rejected, because hyper reserves
+/// them.
 fn decimal(digits: &[u8]) -> Option<u64> {
     let add =
         |sum: u64, digit: &u8| sum.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into());

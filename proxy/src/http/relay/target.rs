@@ -1,4 +1,4 @@
-//! One exchange with an HTTP/1.1 target, driven by the task of its request.
+//! One request and response with an HTTP/1.1 target, driven by the request's own task.
 //!
 //! The connection is reused only if the request was sent completely and exactly one complete response came back.
 
@@ -22,7 +22,7 @@ use crate::transport::socket::Stream;
 /// The body of a response, with the connection that it comes from.
 #[derive(Debug)]
 pub(crate) struct Exchange {
-    /// `None` after it was released.
+    /// The connection to the target. `None` after it has been released.
     stream: Option<Stream>,
     /// The rest of the request, until it is flushed. A target may respond before it has read everything.
     unsent: Option<Vec<u8>>,
@@ -53,10 +53,12 @@ pub(crate) async fn send(
     Ok(Response::from_parts(reply.head, exchange))
 }
 
-/// Whether the target has neither closed an idle connection nor sent anything on it. Makes a system call only if the runtime saw an event.
+/// Returns whether an idle connection is still usable: the target has neither closed it nor sent anything. Makes a
+/// system call only if the runtime saw an event.
 pub(crate) fn is_silent(stream: &mut Stream) -> bool {
     let mut byte = [0];
-    // A task that has used up its budget would otherwise find every connection silent.
+    // Without `unconstrained`, a task that has used up its tokio budget would see every read as pending, and so every
+    // connection as usable.
     let reading = pin!(unconstrained(stream.read(&mut byte)));
     reading.poll(&mut Context::from_waker(Waker::noop())).is_pending()
 }
@@ -64,7 +66,7 @@ pub(crate) fn is_silent(stream: &mut Stream) -> bool {
 // === impl Exchange ===
 
 impl Exchange {
-    /// The connection, if it can take another request.
+    /// Takes the connection, if it can be reused for another request.
     pub(crate) fn release(&mut self) -> Option<Stream> {
         let is_clean = self.decoder.is_done() && self.unsent.is_none() && self.unread.is_empty();
         self.stream.take_if(|_| is_clean && self.keeps_alive)
@@ -92,7 +94,7 @@ impl Exchange {
         }
     }
 
-    /// Sends what is left of the request, and reads.
+    /// Sends the rest of the request, and reads more of the response.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(Ok(0)) };
         if let Some(unsent) = &mut self.unsent
