@@ -1,4 +1,4 @@
-//! The AWS API as resource types see it: calls in JSON, made as the stack's principal.
+//! The interface through which resource types call the AWS API: JSON calls, made as the stack's principal.
 
 use async_trait::async_trait;
 use serde_json::Value;
@@ -8,19 +8,20 @@ use serde_json::Value;
 pub trait Api: Send + Sync {
     /// Calls an operation. `service` is botocore's name, such as `ecs` or `application-autoscaling`.
     ///
-    /// Member names in `input` match without regard to case, and map keys are left alone. Scalars are converted to the
-    /// member's type, an object or list becomes JSON text where the member is a string, and nulls are dropped. An unknown
-    /// member is an error. The response has botocore's member names, and times in seconds since the epoch. Berth's own
-    /// members are available in both directions.
+    /// Field names in `input` match without regard to case, and map keys are left alone. Scalars are converted to the
+    /// field's type, an object or list becomes JSON text where the field is a string, and nulls are dropped. An unknown
+    /// field is an error. The response has botocore's field names, and times in seconds since the epoch. Berth's own
+    /// fields are available in both directions.
     async fn call(&self, service: &str, operation: &str, input: Value) -> Result<Value, Failure>;
 
-    /// The problems that [`Self::call`] would find in the member names of `input`, one sentence each. Values are not checked.
+    /// Returns the problems that [`Self::call`] would find in the field names of `input`, one sentence each. Values are
+    /// not checked.
     fn unknown_members(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 
-    /// The names of the members of an operation's request, or `None` if the operation is not served.
+    /// Returns the field names of an operation's request, or `None` if the operation is not served.
     fn members(&self, service: &str, operation: &str) -> Option<Vec<String>>;
 
-    /// The last lines that a container wrote, whatever its log driver. Empty if they are not available.
+    /// Returns the last lines that a container wrote, whatever its log driver. Empty if they are not available.
     async fn last_log_lines(&self, task_arn: &str, container: &str, count: u32) -> Vec<String>;
 }
 
@@ -32,14 +33,15 @@ pub struct Failure {
     pub code: String,
     /// A sentence for the user.
     pub message: String,
-    /// Whether the same call may succeed later: it was throttled or timed out, or there was no leader. It may have had its effect.
+    /// Whether the call may succeed if retried: it was throttled or timed out, or there was no leader. The failed call
+    /// may still have taken effect.
     pub is_transient: bool,
 }
 
 // === impl Failure ===
 
 impl Failure {
-    /// A permanent failure that is not the error of a call.
+    /// Creates a permanent failure that did not come from an API call.
     pub fn new(message: impl Into<String>) -> Self {
         Self { code: String::new(), message: message.into(), is_transient: false }
     }

@@ -24,10 +24,10 @@ use crate::nested::{self, Nested};
 use crate::resource::{self, Declared, Properties, Type};
 use crate::template::{self, Argument, Template, is_unknown, text};
 
-/// The value of `Ref` or of an attribute of a resource. `None` if it is not known yet.
+/// A callback that returns a resource's `Ref` value or one of its attributes, or `None` if the value is not known yet.
 pub type Resolve<'a> = &'a dyn Fn(&str, Option<&str>) -> Result<Option<Value>, String>;
 
-/// See the module.
+/// A template that has been evaluated with its parameters, with its resources in dependency order.
 #[derive(Debug)]
 pub struct Blueprint {
     template: Arc<Template>,
@@ -41,21 +41,21 @@ pub struct Blueprint {
     missing: BTreeSet<Lookup>,
 }
 
-/// What a template's evaluation needs from outside. It is stored as JSON.
+/// The external values that evaluating a template needs. Stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inputs {
     /// The values of the parameters.
     pub arguments: BTreeMap<String, Argument>,
-    /// The results of lookups.
+    /// The values read from the account: exports, outputs of other stacks and availability zones.
     pub lookups: Vec<(Lookup, Value)>,
 }
 
 /// A value that is read from the account before an operation begins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lookup {
-    /// An export, by name.
+    /// The value of a stack export, by export name.
     Export(String),
-    /// An output, by stack and name.
+    /// An output of another stack, by stack name and output name.
     Output(String, String),
     /// The availability zones.
     Zones,
@@ -74,15 +74,13 @@ pub struct Scope {
 /// A resource whose condition is true.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Its name, its type, and its properties as far as they are known.
+    /// The resource's logical id, type and properties, as far as they are known.
     pub declared: Declared,
-    /// The logical ids of the resources that it needs.
+    /// The logical ids of the resources that this resource depends on.
     pub depends_on: Vec<String>,
-    /// Its `DeletionPolicy`.
     pub deletion_policy: Policy,
-    /// Its `UpdateReplacePolicy`.
+    /// The resource's `UpdateReplacePolicy`.
     pub replace_policy: Policy,
-    /// Its `UpdatePolicy`.
     pub update_policy: Option<Value>,
     source: Value,
 }
@@ -98,22 +96,21 @@ pub enum Policy {
 /// An output whose condition is true.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// Its name.
+    /// The output's name in the template.
     pub key: String,
-    /// Its value, if it is known.
+    /// The output's value, or `None` if it is not known yet.
     pub value: Option<String>,
-    /// Its description.
     pub description: Option<String>,
-    /// The name of its export, if that is known.
+    /// The export name, or `None` if the output is not exported or the name is not known yet.
     pub export: Option<String>,
 }
 
-/// The resource type of this name, nested stacks included.
+/// Looks up a resource type by name, including the type of nested stacks.
 pub fn type_of(name: &str) -> Option<&'static dyn Type> {
     if name == nested::TYPE { Some(&Nested) } else { resource::lookup(name) }
 }
 
-/// The problem with a resource whose type is not supported.
+/// Returns the error message for a resource whose type is not supported.
 pub fn unsupported(logical_id: &str, type_name: &str) -> String {
     format!("{logical_id}: The resource type {type_name} is not supported.")
 }
@@ -160,22 +157,24 @@ impl Inputs {
 // === impl Blueprint ===
 
 impl Blueprint {
-    /// Evaluates what does not depend on resources. See [`Self::missing`] and [`Self::check`] for whether it can be used.
+    /// Evaluates the parts of a template that do not depend on resources. [`Self::missing`] and [`Self::check`] show
+    /// whether the result is usable.
     pub fn new(template: Arc<Template>, inputs: Inputs, scope: Scope) -> Self {
         build::build(template, inputs, scope)
     }
 
-    /// The lookups to add to the inputs. Their results may lead to further ones.
+    /// Returns the lookups that the caller must still add to the inputs. Their results may require further lookups.
     pub fn missing(&self) -> &BTreeSet<Lookup> {
         &self.missing
     }
 
-    /// The problems of the template itself, one sentence each.
+    /// Returns the problems of the template itself, one sentence each.
     pub fn problems(&self) -> &[String] {
         &self.problems
     }
 
-    /// All problems, those of its resources' types and properties included. Most start with a logical id.
+    /// Returns all problems of the template, including those of resource types and properties. Most start with a
+    /// logical id.
     pub fn check(&self, api: &dyn Api) -> Vec<String> {
         let mut problems = self.problems.clone();
         let declared: Vec<_> = self.resources.iter().map(|node| node.declared.clone()).collect();
@@ -191,38 +190,36 @@ impl Blueprint {
         problems
     }
 
-    /// Its template.
     pub fn template(&self) -> &Template {
         &self.template
     }
 
-    /// Its inputs.
     pub fn inputs(&self) -> &Inputs {
         &self.inputs
     }
 
-    /// Its pseudo parameters.
+    /// Returns the values of the pseudo parameters.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// Its resources, each after those that it depends on.
+    /// Returns the resources in dependency order, with dependencies first.
     pub fn resources(&self) -> &[Node] {
         &self.resources
     }
 
-    /// The resource with this logical id.
+    /// Returns the resource with this logical id.
     pub fn resource(&self, logical_id: &str) -> Option<&Node> {
         self.resources.get(*self.index.get(logical_id)?)
     }
 
-    /// The capability that its caller must acknowledge.
+    /// Returns the IAM capability that the caller must acknowledge to deploy this template, if any.
     pub fn capability(&self) -> Option<&'static str> {
         let declared = self.resources.iter().map(|node| &node.declared);
         template::capability(declared.map(|it| (it.type_name.as_str(), Some(&it.properties))))
     }
 
-    /// The properties of one of its resources. They are complete if `resolve` knows every resource that it depends on.
+    /// Evaluates the properties of a resource. They are complete if `resolve` knows every resource that it depends on.
     pub fn properties(&self, node: &Node, resolve: Resolve<'_>) -> Result<Properties, String> {
         if !node.declared.properties.values().any(is_unknown) {
             return Ok(node.declared.properties.clone());
@@ -230,7 +227,7 @@ impl Blueprint {
         evaluate_properties(&mut self.evaluator(resolve), &node.source)
     }
 
-    /// Its outputs.
+    /// Evaluates the template's outputs.
     pub fn outputs(&self, resolve: Resolve<'_>) -> Result<Vec<Output>, String> {
         let mut evaluator = self.evaluator(resolve);
         let outputs = self.outputs.iter().map(|(key, entry)| {

@@ -12,16 +12,15 @@ use crate::template::text;
 const OPEN: &str = "{{resolve:";
 const CLOSE: &str = "}}";
 
-/// Properties with their references resolved.
+/// A resource's properties with their dynamic references resolved.
 #[derive(Debug)]
 pub struct Resolved {
-    /// The properties.
     pub properties: Properties,
-    /// The values that must not appear in an event.
+    /// The resolved secret values, which must not appear in a stack event.
     pub secrets: Vec<String>,
 }
 
-/// Resolves the references in all strings.
+/// Resolves the dynamic references in all strings of `properties`.
 pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<Resolved, Failure> {
     let (mut properties, mut references) = (properties.clone(), BTreeSet::new());
     for value in properties.values_mut() {
@@ -50,7 +49,7 @@ pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<Resolved,
     Ok(Resolved { properties, secrets })
 }
 
-/// Replaces each reference by what `with` returns for the text between its braces.
+/// Replaces each dynamic reference with the result of calling `with` on the text between its braces.
 fn replace(value: &mut Value, with: &mut dyn FnMut(&str) -> String) {
     match value {
         Value::String(text) if text.contains(OPEN) => {
@@ -99,7 +98,7 @@ async fn fetch(api: &dyn Api, reference: &str) -> Result<String, Failure> {
     }
 }
 
-/// `ID:SecretString:KEY:STAGE:VERSION`, where the id may be an ARN and all other parts may be empty.
+/// Splits `ID:SecretString:KEY:STAGE:VERSION`, where the id may be an ARN and all other parts may be empty.
 fn secret_parts(reference: &str) -> (String, [Option<&str>; 4]) {
     let mut parts = reference.split(':');
     let id: Vec<_> = parts.by_ref().take(if reference.starts_with("arn:") { 7 } else { 1 }).collect();

@@ -1,28 +1,28 @@
-//! Limits of a template. One that exceeds any of them is rejected before anything is created.
+//! Limits of a template. A template that exceeds any of them is rejected before anything is created.
 
-/// A template in a request. Source: CloudFormation's quotas, as are the next five.
+/// The maximum size of a template in a request. Source for this and the next five limits: CloudFormation's quotas.
 pub const BODY_BYTES: usize = 51_200;
-/// A template in S3.
+/// The maximum size of a template in S3.
 pub const TEMPLATE_BYTES: usize = 1_000_000;
-/// Resources in a template, after `Fn::ForEach`.
+/// The maximum number of resources in a template, after `Fn::ForEach` is expanded.
 pub const RESOURCES: usize = 500;
-/// Parameters, mappings and outputs in a template, each.
+/// The maximum number of entries in each of a template's parameters, mappings and outputs sections.
 pub const ENTRIES: usize = 200;
-/// The value of a parameter.
+/// The maximum size of a parameter's value.
 pub const PARAMETER_BYTES: usize = 4096;
-/// A logical id.
+/// The maximum length of a logical id.
 pub const NAME_BYTES: usize = 255;
-/// Nesting of values, functions and conditions. Evaluation is recursive.
+/// The maximum nesting depth of values, functions and conditions, which bounds the recursion of evaluation.
 pub const DEPTH: usize = 64;
 /// The bytes that one evaluation of a template may produce, intermediate results included.
 pub const EVALUATION_BYTES: usize = 16 << 20;
-/// The properties of one resource as JSON. They are stored with each step.
+/// The maximum size of one resource's properties as JSON. They are stored with each step.
 pub const PROPERTY_BYTES: usize = 256 << 10;
-/// The value of an output.
+/// The maximum size of an output's value.
 pub const OUTPUT_BYTES: usize = 4096;
-/// Different exports and outputs of other stacks that a template uses.
+/// The maximum number of distinct exports and outputs of other stacks that a template may use.
 pub const LOOKUPS: usize = 200;
-/// Different dynamic references in a resource. Source: CloudFormation's quota for a template.
+/// The maximum number of distinct dynamic references in a resource. Source: CloudFormation's quota for a template.
 pub const DYNAMIC_REFERENCES: usize = 60;
-/// Levels of nested stacks.
+/// The maximum depth of nested stacks.
 pub const NESTING: usize = 5;

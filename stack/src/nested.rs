@@ -11,16 +11,17 @@ use crate::api::{Api, Failure};
 use crate::resource::{Context, Declared, Physical, Progress, Properties, Type};
 use crate::template::text;
 
-/// The resource type.
+/// The resource type name of a nested stack.
 pub const TYPE: &str = "AWS::CloudFormation::Stack";
 const SERVICE: &str = "cloudformation";
 const PROPERTIES: [&str; 5] = ["TemplateURL", "Parameters", "Tags", "TimeoutInMinutes", "NotificationARNs"];
-/// The longest name of a stack, less the token.
+/// The maximum length of a nested stack's generated name, excluding the token suffix.
 const PREFIX_BYTES: usize = 115;
 
 pub(crate) struct Nested;
 
-/// The members that `CreateStack` and `UpdateStack` share. The engine has checked the capabilities of the root stack.
+/// Builds the request fields that `CreateStack` and `UpdateStack` share. The engine has already checked the
+/// capabilities on the root stack.
 fn request(context: Context<'_>, name: &str, properties: &Properties) -> Value {
     let parameters =
         properties.get("Parameters").and_then(Value::as_object).into_iter().flatten().map(|(key, value)| {
@@ -40,7 +41,7 @@ fn request(context: Context<'_>, name: &str, properties: &Properties) -> Value {
     })
 }
 
-/// The stack with this ARN. `None` once it has been deleted.
+/// Describes the stack with this ARN. Returns `None` once it has been deleted.
 async fn describe(api: &dyn Api, id: &str) -> Result<Option<Value>, Failure> {
     match api.call(SERVICE, "DescribeStacks", json!({"StackName": id})).await {
         Ok(mut response) => {
@@ -104,7 +105,7 @@ impl Type for Nested {
         request["ParentId"] = context.stack_id.into();
         request["ClientRequestToken"] = context.token.into();
         request["TimeoutInMinutes"] = json!(properties.get("TimeoutInMinutes"));
-        // The parent's rollback deletes it.
+        // Do not roll back a failed nested stack: the parent's rollback deletes it.
         request["OnFailure"] = "DO_NOTHING".into();
         let response = context.api.call(SERVICE, "CreateStack", request).await?;
         Ok(Physical { id: text(&response["StackId"]).unwrap_or_default(), attributes: BTreeMap::new() })
@@ -123,7 +124,7 @@ impl Type for Nested {
             "UPDATE_ROLLBACK_FAILED" if context.is_rollback && !context.is_repeated => {
                 "ContinueUpdateRollback"
             }
-            // It follows its parent's rollback by itself.
+            // A nested stack rolls back with its parent automatically, so no call is needed.
             status
                 if context.is_rollback
                     && (status.starts_with("UPDATE_ROLLBACK") || status.ends_with("PROGRESS")) =>
@@ -184,7 +185,8 @@ impl Type for Nested {
             Err(failure) if failure.message.contains("_IN_PROGRESS") => return Ok(waiting()),
             result => result?,
         };
-        // With the same token the call starts no second attempt, so a failure that is still there is this step's.
+        // Repeating `DeleteStack` with the same token starts no new attempt, so a failure that persists belongs to this
+        // step.
         match describe(context.api, &physical.id).await? {
             Some(after)
                 if after["StackStatus"] == "DELETE_FAILED" && stack["StackStatus"] == "DELETE_FAILED" =>

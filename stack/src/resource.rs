@@ -1,7 +1,8 @@
 //! Resource types: how each is created, updated and deleted through the API.
 //!
-//! The engine records a step before it makes it, and repeats it after a transient failure or a change of leader. So every
-//! method of [`Type`] must be safe to repeat. No method waits: it returns [`Progress::Waiting`], and is called again.
+//! The engine records a step before it runs it, and repeats it after a transient failure or a change of leader. So
+//! every method of [`Type`] must be safe to repeat. No method waits: it returns [`Progress::Waiting`], and is called
+//! again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +46,7 @@ mod tests;
 pub use cdk::review;
 pub use order::implied_dependencies;
 
-/// Every type, by service.
+/// All supported resource types, grouped by service.
 const TYPES: &[&[spec::Spec]] = &[
     acm::TYPES,
     application_autoscaling::TYPES,
@@ -73,29 +74,27 @@ const TYPES: &[&[spec::Spec]] = &[
 /// The properties of a resource, with all functions and dynamic references resolved and `AWS::NoValue` removed.
 pub type Properties = Map<String, Value>;
 
-/// The resource that a step is about, and its stack.
+/// The context of one step of a stack operation: the resource that it acts on, and its stack.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
-    /// The API, as the stack's principal.
+    /// The AWS API. Calls are made as the stack's principal.
     pub api: &'a dyn Api,
-    /// The name of the stack.
     pub stack_name: &'a str,
     /// The ARN of the stack.
     pub stack_id: &'a str,
     /// The resource's name in the template.
     pub logical_id: &'a str,
-    /// The type as the template spells it.
+    /// The resource type name, as spelled in the template.
     pub type_name: &'a str,
-    /// The partition in ARNs.
+    /// The AWS partition that is used in ARNs.
     pub partition: &'a str,
-    /// The region.
     pub region: &'a str,
-    /// The account.
     pub account: &'a str,
-    /// 12 capital letters and digits that identify this physical resource, for generated names, client tokens and tags. It is
-    /// recorded before the creation and never changes; a replacement has another.
+    /// 12 capital letters and digits that identify this physical resource, for generated names, client tokens and tags.
+    /// The token is recorded before the resource is created and never changes; a replacement gets a new token.
     pub token: &'a str,
-    /// Identifies this step of this operation, and is the same when it is repeated: a client token for updates and deletions.
+    /// Identifies this step of this operation, and stays the same when the step is retried. Used as the client token of
+    /// updates and deletions.
     pub step_id: &'a str,
     /// The stack's tags.
     pub tags: &'a BTreeMap<String, String>,
@@ -105,50 +104,53 @@ pub struct Context<'a> {
     pub is_repeated: bool,
     /// Whether the stack is rolling back.
     pub is_rollback: bool,
-    /// In the creation of a replacement, the resource that it replaces. That one is deleted in the cleanup.
+    /// When a replacement is being created, the old resource, which is deleted later in the cleanup phase.
     pub replaces: Option<&'a Physical>,
     /// The resource's `UpdatePolicy`.
     pub update_policy: Option<&'a Value>,
-    /// Whether a resource that already has the custom name is imported, unless it belongs to another stack.
+    /// Whether to import an existing resource that has the template's custom name, provided that it belongs to no other
+    /// stack.
     pub may_import: bool,
     /// The time since the step began.
     pub elapsed: Duration,
 }
 
-/// A resource that exists.
+/// The id and attributes of a resource that has been created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Physical {
-    /// Its `PhysicalResourceId`, and the value of `Ref` unless there is an attribute named `Ref`.
+    /// The `PhysicalResourceId`. It is also the value of `Ref`, unless there is an attribute named `Ref`.
     pub id: String,
-    /// The values of `Fn::GetAtt`, and under names that start with `_` whatever else the type has to remember. No secrets.
+    /// The values of `Fn::GetAtt`. Names that start with `_` hold the resource type's internal state. Must not contain
+    /// secrets.
     pub attributes: BTreeMap<String, Value>,
 }
 
 /// Whether a step has finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It has.
     Done,
-    /// Not yet, for this reason. A new reason becomes a stack event, so it must not contain a counter or a time.
+    /// The step has not finished, for this reason. Each new reason becomes a stack event, so it must not contain a
+    /// counter or a time.
     Waiting(String),
 }
 
 /// A resource of a template, before anything is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declared {
-    /// Its name in the template.
+    /// The resource's name in the template.
     pub logical_id: String,
-    /// Its type.
     pub type_name: String,
-    /// Its properties. What depends on another resource remains a function: `{"Ref": ..}`, `{"Fn::GetAtt": [id, name]}`,
-    /// or `{"Fn::Unknown": [ids]}` for any other function over the resources with these logical ids.
+    /// The resource's properties. A value that depends on another resource remains a function: `{"Ref": ..}`,
+    /// `{"Fn::GetAtt": [id, name]}`, or `{"Fn::Unknown": [ids]}` for any other function over the resources with these
+    /// logical ids.
     pub properties: Properties,
 }
 
 /// A resource type.
 #[async_trait]
 pub trait Type: Send + Sync {
-    /// The problems with a resource that can be found before it is created, such as unknown or missing properties.
+    /// Returns the problems with a resource that can be found before it is created, such as unknown or missing
+    /// properties.
     fn check(&self, api: &dyn Api, resource: &Declared) -> Vec<String>;
 
     /// Whether `Fn::GetAtt` may name this attribute.
@@ -157,19 +159,21 @@ pub trait Type: Send + Sync {
     /// Whether a change of this top-level property from `old` to `new` needs a new resource. In a change set, a value may be a function.
     fn is_replaced_by(&self, property: &str, old: Option<&Value>, new: Option<&Value>) -> bool;
 
-    /// The property with a custom name, if two resources cannot have the same. Replacing one without a change of name is rejected.
+    /// Returns the property that holds the resource's custom name, if names must be unique. A replacement that keeps
+    /// that name is rejected.
     fn name_property(&self) -> Option<&str>;
 
-    /// What the user should know about the resource, such as a property without effect. Shown in the event of its completion.
+    /// Returns a note for the user, such as that a property has no effect. It is shown in the resource's completion
+    /// event.
     fn note(&self, properties: &Properties) -> Option<String>;
 
-    /// Creates the resource with one call, or finds it if [`Context::is_repeated`]. It must not adopt somebody else's resource.
-    /// If this fails permanently, nothing exists.
+    /// Creates the resource with one call, or finds the result of an earlier attempt if [`Context::is_repeated`]. It
+    /// must not adopt a resource that it did not create. After a permanent failure, no resource exists.
     async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure>;
 
-    /// Brings the resource from `old` to `new`, and may change `physical`. It follows [`Self::create`] with `old` as `None`, for
-    /// what the first call cannot set. In a rollback, `old` is what a failed update may have applied in part. It is also called
-    /// if only the stack's tags changed.
+    /// Updates the resource from `old` to `new`, and may change `physical`. It also runs after [`Self::create`], with
+    /// `old` as `None`, to apply settings that the create call cannot set. In a rollback, `old` holds the properties
+    /// that the failed update may have partly applied. It is also called if only the stack's tags changed.
     async fn configure(
         &self,
         context: Context<'_>,
@@ -178,7 +182,8 @@ pub trait Type: Send + Sync {
         new: &Properties,
     ) -> Result<Progress, Failure>;
 
-    /// Whether the resource is ready after [`Self::configure`]. Polled, and only reads; it may complete the attributes.
+    /// Checks whether the resource is ready after [`Self::configure`]. It is called repeatedly and makes only read
+    /// calls, but may fill in attributes.
     async fn poll(
         &self,
         context: Context<'_>,
@@ -186,7 +191,8 @@ pub trait Type: Send + Sync {
         properties: &Properties,
     ) -> Result<Progress, Failure>;
 
-    /// Deletes the resource. Done once it is gone, also if it was gone before.
+    /// Deletes the resource. Returns [`Progress::Done`] once the resource does not exist, even if it was already
+    /// deleted.
     async fn delete(
         &self,
         context: Context<'_>,
@@ -195,12 +201,12 @@ pub trait Type: Send + Sync {
     ) -> Result<Progress, Failure>;
 }
 
-/// The type of this name, if it is supported. Nested stacks are the engine's own.
+/// Looks up a supported resource type by name. Nested stacks are not included, because the engine implements them.
 pub fn lookup(type_name: &str) -> Option<&'static dyn Type> {
     specs().find(|spec| spec.name == type_name).map(|spec| spec as &dyn Type)
 }
 
-/// The names of the types that [`lookup`] finds.
+/// Returns the names of the types that [`lookup`] finds.
 pub fn names() -> impl Iterator<Item = &'static str> {
     specs().map(|spec| spec.name)
 }

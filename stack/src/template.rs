@@ -22,7 +22,7 @@ const SECTIONS: [&str; 10] = [
     "Rules",
     "Transform",
 ];
-/// The only transform that is supported. Its functions also work without it.
+/// The only supported transform. Its functions also work if a template does not declare it.
 const EXTENSIONS: &str = "AWS::LanguageExtensions";
 /// The properties by which IAM resources get custom names.
 const IAM_NAMES: [&str; 5] =
@@ -31,7 +31,7 @@ const IAM_NAMES: [&str; 5] =
 /// A parsed template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
-    /// Its parameters, by name.
+    /// The parameter declarations, by name.
     pub parameters: BTreeMap<String, Parameter>,
     sections: Map<String, Value>,
 }
@@ -45,13 +45,13 @@ pub fn is_unknown(value: &Value) -> bool {
     }
 }
 
-/// The name and the argument of a function.
+/// Returns the name and the argument of an intrinsic function, or `None` if the value is not a function.
 pub(crate) fn function(value: &Value) -> Option<(&str, &Value)> {
     let (name, argument) = value.as_object().filter(|object| object.len() == 1)?.iter().next()?;
     (name == "Ref" || name.starts_with("Fn::")).then_some((name, argument))
 }
 
-/// A scalar as text.
+/// Converts a scalar to text. Returns `None` for other values.
 pub(crate) fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -69,7 +69,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
 // === impl Template ===
 
 impl Template {
-    /// Reads JSON or YAML. The error is a sentence.
+    /// Parses a JSON or YAML template. The error is a message for the user.
     pub fn parse(text: &str) -> Result<Self, String> {
         Self::read(text).map_err(|problem| format!("Template format error: {problem}"))
     }
@@ -119,7 +119,7 @@ impl Template {
         Ok(())
     }
 
-    /// The entries of a section, by name.
+    /// Returns the entries of a template section, with their names.
     pub(crate) fn section(&self, name: &str) -> impl Iterator<Item = (&String, &Value)> + use<'_> {
         self.sections.get(name).and_then(Value::as_object).into_iter().flatten()
     }
@@ -128,17 +128,17 @@ impl Template {
         self.sections.get("Mappings")?.get(name)
     }
 
-    /// Its `Description`.
+    /// Returns the template's `Description`.
     pub fn description(&self) -> Option<String> {
         self.sections.get("Description").and_then(text)
     }
 
-    /// Its `Metadata`, as JSON.
+    /// Returns the template's `Metadata`, as JSON.
     pub fn metadata(&self) -> Option<String> {
         self.sections.get("Metadata").map(Value::to_string)
     }
 
-    /// The names of its transforms.
+    /// Returns the names of the template's transforms.
     pub fn transforms(&self) -> Vec<String> {
         let name = |one: &Value| text(one.get("Name").unwrap_or(one)).unwrap_or_default();
         match self.sections.get("Transform") {
@@ -147,18 +147,18 @@ impl Template {
         }
     }
 
-    /// The types of its resources, whatever their conditions.
+    /// Returns the types of all resources in the template, regardless of their conditions.
     pub fn resource_types(&self) -> BTreeSet<&str> {
         self.section("Resources").filter_map(|(_, resource)| resource["Type"].as_str()).collect()
     }
 
-    /// The logical ids and types of the resources that no condition can leave out.
+    /// Returns the logical ids and types of the resources that have no condition.
     pub fn unconditional(&self) -> impl Iterator<Item = (&str, &str)> {
         let resources = self.section("Resources").filter(|(_, resource)| resource["Condition"].is_null());
         resources.filter_map(|(id, resource)| Some((id.as_str(), resource["Type"].as_str()?)))
     }
 
-    /// The capability that its caller must acknowledge.
+    /// Returns the IAM capability that the caller must acknowledge to deploy this template, if any.
     pub fn capability(&self) -> Option<&'static str> {
         let resources = self
             .section("Resources")
@@ -167,7 +167,7 @@ impl Template {
     }
 }
 
-/// The capability that resources with these types and properties need.
+/// Returns the IAM capability that resources with these types and properties require, if any.
 pub(crate) fn capability<'a>(
     resources: impl Iterator<Item = (&'a str, Option<&'a Map<String, Value>>)>,
 ) -> Option<&'static str> {

@@ -63,7 +63,7 @@ fn policy(value: &Value) -> Result<Policy, String> {
 // === impl Builder ===
 
 impl Builder<'_> {
-    /// The result, or `None` with the problem recorded under `subject`.
+    /// Runs `step`. If it fails, records the problem under `subject` and returns `None`.
     fn noting<T>(&mut self, subject: &str, step: impl FnOnce(&mut Self) -> Result<T, String>) -> Option<T> {
         if self.evaluator.is_exhausted() {
             return None;
@@ -160,7 +160,8 @@ impl Builder<'_> {
         })
     }
 
-    /// The resources that were named since the evaluator's list was cleared.
+    /// Checks the resource references that the evaluator has recorded since its list was cleared, and returns their
+    /// logical ids.
     fn check_references(&mut self, subject: &str) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for (id, attribute) in std::mem::take(&mut self.evaluator.used) {

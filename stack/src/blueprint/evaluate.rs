@@ -1,7 +1,7 @@
-//! Evaluates intrinsic functions. Its work and its depth are bounded.
+//! Evaluates intrinsic functions, with limits on work and nesting depth.
 //!
-//! What depends on a resource that does not exist yet stays a function, so the same code finds dependencies, previews a
-//! change set and computes the final properties.
+//! An expression that depends on a resource that does not exist yet stays a function, so the same code finds
+//! dependencies, previews a change set and computes the final properties.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use super::{Inputs, Lookup, Resolve, Scope, strings};
 use crate::limits::{DEPTH, EVALUATION_BYTES};
 use crate::template::{Template, function, is_unknown, text};
 
-/// What each value costs besides its text.
+/// The bytes that each value counts against the evaluation budget, in addition to its text.
 const VALUE_BYTES: usize = 16;
-/// The function that stands for the result of another whose arguments are not known.
+/// A placeholder function for the result of a function whose arguments are not known yet.
 const UNKNOWN: &str = "Fn::Unknown";
 
 /// The result of an evaluation. Null stands for `AWS::NoValue`.
@@ -29,13 +29,13 @@ pub(super) struct Evaluator<'a> {
     pub(super) resolve: Resolve<'a>,
     /// The lookups that the inputs lack.
     pub(super) missing: BTreeSet<Lookup>,
-    /// The resources, and their attributes, that were named.
+    /// The resources and attributes that the evaluated expressions referred to.
     pub(super) used: BTreeSet<(String, Option<String>)>,
     spent: usize,
     depth: usize,
 }
 
-/// The logical ids that the functions in a value name.
+/// Adds to `ids` the logical ids that the functions in `value` refer to.
 fn sources(value: &Value, ids: &mut BTreeSet<String>) {
     match (function(value), value) {
         (Some(("Ref", id)), _) => ids.extend(text(id)),
@@ -47,7 +47,7 @@ fn sources(value: &Value, ids: &mut BTreeSet<String>) {
     }
 }
 
-/// The result of a function with these arguments, which are not all known.
+/// Returns the placeholder result of a function whose arguments are not all known yet.
 pub(super) fn unknown(arguments: &Value) -> Value {
     let mut ids = BTreeSet::new();
     sources(arguments, &mut ids);
@@ -64,7 +64,7 @@ pub(super) fn size(value: &Value) -> usize {
         }
 }
 
-/// The arguments of a function that takes a list of `N`.
+/// Returns the arguments of a function that takes a list of exactly `N` values.
 pub(super) fn arguments<'a, const N: usize>(
     name: &str,
     argument: &'a Value,
@@ -102,7 +102,7 @@ impl<'a> Evaluator<'a> {
         self.spent > EVALUATION_BYTES
     }
 
-    /// Runs `step` one level deeper.
+    /// Runs `step` one nesting level deeper, and fails at the depth limit.
     pub(super) fn deeper<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, String>,
@@ -166,7 +166,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// A function whose arguments have been evaluated.
+    /// Applies an intrinsic function to arguments that have already been evaluated.
     fn apply(&mut self, name: &str, argument: &Value) -> Evaluated {
         let is_local = matches!(
             name,
@@ -292,7 +292,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// A condition that has been computed.
+    /// Returns the value of a condition that has already been computed.
     pub(super) fn condition(&self, name: &str) -> Result<bool, String> {
         self.conditions.get(name).copied().ok_or_else(|| format!("Unresolved condition dependency {name}."))
     }

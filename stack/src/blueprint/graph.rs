@@ -1,11 +1,11 @@
-//! The order of resources.
+//! Sorts the resources of a template by their dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What each logical id depends on.
+/// The dependencies of each resource, by logical id.
 pub(super) type Graph = BTreeMap<String, BTreeSet<String>>;
 
-/// The ids, each after its dependencies. The error has those that are part of a cycle.
+/// Sorts the logical ids so that each follows its dependencies. On failure, returns the ids that are part of a cycle.
 pub(super) fn order(graph: &Graph) -> Result<Vec<String>, Vec<String>> {
     let mut waiting: BTreeMap<&str, usize> =
         graph.iter().map(|(id, needs)| (id.as_str(), needs.len())).collect();
@@ -27,7 +27,8 @@ pub(super) fn order(graph: &Graph) -> Result<Vec<String>, Vec<String>> {
     if ordered.len() == graph.len() {
         return Ok(ordered.into_iter().map(str::to_owned).collect());
     }
-    // What merely depends on a cycle has no dependants left once those of its own kind are taken away.
+    // Report only the ids on a cycle. Repeatedly removing ids without dependants drops those that merely depend on a
+    // cycle.
     waiting.retain(|_, count| *count > 0);
     let is_needed = |id: &str, left: &BTreeMap<&str, usize>| {
         dependants.get(id).into_iter().flatten().any(|it| left.contains_key(it))
@@ -41,9 +42,10 @@ pub(super) fn order(graph: &Graph) -> Result<Vec<String>, Vec<String>> {
     }
 }
 
-/// Adds the dependencies `(first, second)` that close no cycle.
+/// Adds the dependencies `(first, second)`, skipping any that would create a cycle.
 pub(super) fn add_implied(graph: &mut Graph, pairs: Vec<(String, String)>) {
-    // All that a resource depends on. An edge from `first` does not change it for the `second` of that edge.
+    // Caches the transitive dependencies of the last resource that was checked. The edges added for the same `second`
+    // do not change them.
     let mut reached: (String, BTreeSet<String>) = Default::default();
     let by_second: BTreeSet<_> = pairs.into_iter().map(|(first, second)| (second, first)).collect();
     for (second, first) in by_second {

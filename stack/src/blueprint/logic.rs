@@ -1,11 +1,11 @@
-//! Conditions and rules.
+//! Evaluates the conditions and rules of a template.
 
 use serde_json::{Map, Value};
 
 use super::evaluate::{Evaluator, arguments, string};
 use crate::template::{function, is_unknown, text};
 
-/// Scalars are compared as text.
+/// Compares two template values. Scalars are compared as text.
 fn is_equal(left: &Value, right: &Value) -> bool {
     text(left).zip(text(right)).map_or_else(|| left == right, |(left, right)| left == right)
 }
@@ -13,7 +13,7 @@ fn is_equal(left: &Value, right: &Value) -> bool {
 // === impl Evaluator ===
 
 impl Evaluator<'_> {
-    /// Computes a condition, and those that it refers to, from their `definitions`.
+    /// Computes a condition, and the conditions that it refers to, from their `definitions`.
     pub(super) fn define(&mut self, name: &str, definitions: &Map<String, Value>) -> Result<bool, String> {
         let Some(definition) = definitions.get(name).filter(|_| !self.conditions.contains_key(name)) else {
             return self.condition(name);
@@ -23,7 +23,7 @@ impl Evaluator<'_> {
         Ok(truth)
     }
 
-    /// The descriptions of a rule's assertions that do not hold.
+    /// Returns the descriptions of a rule's assertions that do not hold.
     pub(super) fn violations(&mut self, rule: &Value) -> Result<Vec<String>, String> {
         let (none, mut violations) = (Map::new(), Vec::new());
         if rule["RuleCondition"].is_null() || self.truth(&rule["RuleCondition"], &none)? {
@@ -87,7 +87,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// A value that must not depend on a resource.
+    /// Evaluates a value, and fails if it depends on a resource.
     pub(super) fn known(&mut self, value: &Value) -> Result<Value, String> {
         match self.value(value)? {
             value if is_unknown(&value) => Err("Only parameters and mappings can be used here.".to_owned()),

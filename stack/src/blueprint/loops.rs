@@ -13,7 +13,7 @@ type Bindings<'a> = &'a [(String, String)];
 // === impl Evaluator ===
 
 impl Evaluator<'_> {
-    /// A section of the template without loops.
+    /// Returns a section of the template with its `Fn::ForEach` loops expanded.
     pub(super) fn expanded(&mut self, section: &str) -> Result<Map<String, Value>, String> {
         let mut entries = Map::new();
         self.expand_into(&mut entries, &mut self.template.section(section), &[])?;
@@ -67,7 +67,8 @@ impl Evaluator<'_> {
         })
     }
 
-    /// A text with `${Identifier}` replaced by its value, and `&{Identifier}` by the letters and digits in it.
+    /// Replaces `${Identifier}` in `text` by the loop value, and `&{Identifier}` by only the letters and digits of that
+    /// value.
     fn filled(&mut self, text: &str, bindings: Bindings<'_>) -> Result<String, String> {
         self.spend(text.len())?;
         let mut text = text.to_owned();

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::evaluate::{Evaluated, Evaluator, arguments, size, string, unknown};
 use crate::template::is_unknown;
 
-/// The most blocks of `Fn::Cidr`. Source: its documentation.
+/// The maximum number of address blocks that `Fn::Cidr` returns. Source: its documentation.
 const BLOCKS: u32 = 256;
 
 pub(super) fn substitute(evaluator: &mut Evaluator<'_>, argument: &Value) -> Evaluated {

@@ -43,7 +43,7 @@ const CERTIFICATE: Spec = Spec {
     ..BASE
 };
 
-/// A listener can use only a certificate that is issued.
+/// Waits until the certificate is issued, because a listener cannot use it before then.
 async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     let described = r.call("DescribeCertificate", json!({"CertificateArn": r.id()})).await?;
     let (status, reason) =

@@ -11,7 +11,7 @@ use super::tag;
 
 pub(super) const TYPES: &[Spec] = &[SCALABLE_TARGET, SCALING_POLICY];
 
-/// The members that name a target, in the order in which its id has them.
+/// The request fields that identify a scalable target, in the order in which they appear in its id.
 const TARGET: [&str; 3] = ["ResourceId", "ScalableDimension", "ServiceNamespace"];
 
 const SCALING: Spec = Spec { service: "application-autoscaling", ..BASE };
@@ -80,7 +80,7 @@ const SCALING_POLICY: Spec = Spec {
     ..SCALING
 };
 
-/// The members that name the target, from `ScalingTargetId` or from properties of their own.
+/// Returns the request fields that identify the scalable target, from `ScalingTargetId` or from separate properties.
 fn target(r: Step<'_>) -> Value {
     match r["ScalingTargetId"].as_str() {
         Some(id) => TARGET.into_iter().zip(id.split('|')).collect(),

@@ -16,10 +16,11 @@ pub(super) const TYPES: &[Spec] =
 /// The attribute with the id of the instance refresh that the last update started.
 const REFRESH: &str = "_Refresh";
 
-/// The attribute with the id of the newest activity before the last update. Older failures are not its own.
+/// The attribute with the id of the newest scaling activity before the last update, so that older failures are not
+/// blamed on that update.
 const ACTIVITY: &str = "_Activity";
 
-/// The properties that say what new instances are.
+/// The properties that determine how a group's new instances are launched.
 const LAUNCHED: &str = "LaunchConfigurationName LaunchTemplate MixedInstancesPolicy";
 
 const AUTO_SCALING: Spec = Spec { service: "autoscaling", ..BASE };
@@ -141,7 +142,7 @@ const SCHEDULED_ACTION: Spec = Spec {
     ..AUTO_SCALING
 };
 
-/// A request with all settings of the group.
+/// Builds a request with all settings of the Auto Scaling group.
 fn settings(r: Step<'_>, more: Value) -> Value {
     let subnets: Vec<String> = r.items("VPCZoneIdentifier").iter().map(text).collect();
     let renamed = json!({
@@ -152,7 +153,7 @@ fn settings(r: Step<'_>, more: Value) -> Value {
     merged(r.except("Cooldown MetricsCollection Tags", renamed), &more)
 }
 
-/// Tags in the form of this API. The stack's own are not copied to instances.
+/// Converts tags to the format of the Auto Scaling API. Stack tags are not propagated to instances.
 fn tags(r: Step<'_>, pairs: &Value) -> Value {
     let tag = |pair: &Value| {
         let own = find(&r["Tags"], "Key", &text(&pair["Key"]));
@@ -173,7 +174,7 @@ async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failur
     if !r.changes("*") {
         return Ok(Progress::Done);
     }
-    // Sizes that the template does not change may have been scaled.
+    // Send only the sizes that the template changed, so that an update does not undo scaling.
     let unlimited = json!({"MinHealthyPercentage": -1, "MaxHealthyPercentage": -1});
     let changes = json!({
         "MinSize": r.changed("MinSize", Value::Null),
@@ -212,7 +213,7 @@ async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failur
     Ok(Progress::Done)
 }
 
-/// Waits for the refresh and for the desired number of instances, which takes the place of `cfn-signal`.
+/// Waits for the instance refresh and for the desired number of instances. This replaces `cfn-signal`.
 async fn wait(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     let group = r.read(DESCRIBE).await?;
     physical.attributes.insert("AutoScalingGroupARN".to_owned(), group["AutoScalingGroupARN"].clone());
@@ -233,7 +234,7 @@ async fn wait(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure>
     if is_full || is_suspended || r.context.is_rollback {
         return Ok(Progress::Done);
     }
-    // Only while nothing else is tried: after a failure in one zone, a launch in another may succeed.
+    // Fail only if the newest activity failed: after a failure in one zone, a launch in another may succeed.
     let newest = newest_activity(r).await?;
     let has_failed = newest["StatusCode"] == "Failed" && newest["ActivityId"] != *r.attribute(ACTIVITY);
     if has_failed && r.context.elapsed >= limits::CRASH_GRACE {

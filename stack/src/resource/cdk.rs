@@ -1,7 +1,7 @@
-//! What CDK adds to a stack: its metadata, and custom resources with the functions behind them.
+//! The resources that CDK adds to a stack: its metadata, and custom resources with their Lambda functions.
 //!
-//! Berth runs no functions. It knows what those of CDK's own custom resources do, and does that itself as the stack's
-//! principal. A function is accepted only if it serves nothing else.
+//! Berth runs no Lambda functions. It implements CDK's own custom resources natively, as the stack's principal. A
+//! function is accepted only if it serves nothing but those resources.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ const RESTRICT_DEFAULT_GROUP: Spec = Spec {
     service: "ec2",
     mutable: "Account DefaultSecurityGroupId ServiceToken",
     required: "DefaultSecurityGroupId",
-    // What is added is the absence of a rule.
+    // The calls are inverted: creating this resource revokes the default rules, and deleting it restores them.
     parts: &[
         Items(Set {
             items: |r| r.items("DefaultSecurityGroupId"),
@@ -107,7 +107,7 @@ const LOG_RETENTION: Spec = Spec {
     ..BASE
 };
 
-/// Its properties are SDK calls as JSON text.
+/// CDK's custom resource for a log resource policy. Its properties are SDK calls as JSON text.
 const LOG_RESOURCE_POLICY: Spec = Spec {
     name: "Custom::CloudwatchLogResourcePolicy",
     service: "logs",
@@ -118,7 +118,8 @@ const LOG_RESOURCE_POLICY: Spec = Spec {
     ..BASE
 };
 
-/// The problems that only the whole template shows, by logical id, such as a function that serves no supported custom resource.
+/// Returns the problems that involve several resources, by logical id, such as a Lambda function that serves no
+/// supported custom resource.
 pub fn review(resources: &[Declared]) -> Vec<(String, String)> {
     let of = |name: &'static str| resources.iter().filter(move |resource| resource.type_name == name);
     let names_one = |resource: &Declared, name: &str, ids: &BTreeSet<&str>| {
@@ -170,19 +171,21 @@ fn property<'a>(resource: &'a Declared, name: &str) -> &'a Value {
     resource.properties.get(name).unwrap_or(&NULL)
 }
 
-/// Whether a function is the one with which `addCapacity` holds an instance until its tasks have stopped.
+/// Whether this is the Lambda function that CDK's `addCapacity` adds to delay an instance's termination until its tasks
+/// have stopped.
 fn is_drain(function: &Declared) -> bool {
     let code = text(&property(function, "Code")["ZipFile"]);
     let has_cluster = !at(property(function, "Environment"), "Variables/CLUSTER").is_null();
     has_cluster && code.contains("complete_lifecycle_action") && code.contains("container_instance")
 }
 
-/// The ingress rule of a default security group.
+/// Returns the ingress rule of a default security group, which allows all traffic from the group itself.
 fn from_itself(group: &Value) -> Value {
     json!({"IpProtocol": "-1", "SourceSecurityGroupId": group})
 }
 
-/// As with CDK's function, only the tag says that the bucket is going: without it the option was switched off.
+/// Deletes a bucket's objects if it has the `aws-cdk:auto-delete-objects` tag, as CDK's function does. A missing tag
+/// means that the option was switched off and the bucket stays.
 async fn empty_bucket(r: Step<'_>) -> Result<Progress, Failure> {
     let bucket = json!({"bucketName": r["BucketName"]});
     let tags = r.call("GetBucketSetting", merged(json!({"setting": "tagging"}), &bucket)).await?;
@@ -207,7 +210,7 @@ async fn empty_repository(r: Step<'_>) -> Result<Progress, Failure> {
     let images = r.all("ListImages", r.only("RepositoryName", Value::Null), "imageIds").await?;
     let digests: BTreeSet<String> = list(&images).iter().map(|image| text(&image["imageDigest"])).collect();
     let ids: Vec<Value> = digests.iter().map(|digest| json!({"imageDigest": digest})).collect();
-    // The parts of an index can be deleted only after it, in the next round.
+    // The images of an image index can be deleted only after the index, so they go in the next round.
     for batch in ids.chunks(100) {
         r.call("BatchDeleteImage", r.only("RepositoryName", json!({"imageIds": batch}))).await?;
     }
@@ -231,7 +234,7 @@ async fn delete_log_group(r: Step<'_>) -> Result<Progress, Failure> {
     Ok(Progress::Done)
 }
 
-/// Makes a call with the `parameters` of a property, if it is there.
+/// Calls `operation` with the `parameters` in `property`, if that property is set.
 async fn call_logs(r: Step<'_>, operation: &str, property: &str) -> Result<Progress, Failure> {
     if !r[property].is_null() {
         let invalid = |_| Failure::new(format!("{property} must be an SDK call in JSON."));

@@ -1,4 +1,4 @@
-//! CloudWatch: alarms, mute rules and dashboards. One call both creates and replaces each.
+//! CloudWatch: alarms, mute rules and dashboards. Each type has a single call that both creates and updates it.
 
 use serde_json::{Value, json};
 
@@ -84,7 +84,7 @@ const DASHBOARD: Spec = Spec {
     ..CLOUDWATCH
 };
 
-/// All properties and the name. Tags count only in the creation.
+/// Builds the `Put` request from all properties and the name. The API applies tags only on creation.
 fn put(r: Step<'_>) -> Value {
     let name = r.spec.naming.map_or("", |naming| naming.property);
     r.except("", json!({name: r.name(), "Tags": r.old.is_none().then(|| r.tags())}))

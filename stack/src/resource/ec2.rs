@@ -1,7 +1,7 @@
 //! EC2: VPCs, subnets, gateways and endpoints. Routing, security groups and launch templates have their own modules.
 //!
-//! EC2's members go by their wire names, such as `TagSpecification` and `vpcSet`. Most resources have no name, so a repeated
-//! creation finds them by the tag with the step's token.
+//! EC2's fields use their wire names, such as `TagSpecification` and `vpcSet`. Most resources have no name, so a
+//! retried creation finds them by the tag with the step's token.
 
 use serde_json::{Value, json};
 
@@ -242,12 +242,12 @@ const VPC_ENDPOINT: Spec = Spec {
     ..EC2
 };
 
-/// The members of a create call that tag the resource.
+/// Returns the fields of a create request that tag the new resource.
 fn tagged(r: Step<'_>, resource_type: &str) -> Value {
     json!({"TagSpecification": [{"ResourceType": resource_type, "Tag": r.tags()}]})
 }
 
-/// A request with filters of one value each. Those without a value are left out.
+/// Builds a request with one value per filter. Filters whose value is null are left out.
 fn filters(filters: &[(&str, Value)]) -> Value {
     let given = filters.iter().filter(|(_, value)| !value.is_null());
     json!({"Filter": given.map(|(name, value)| json!({"Name": name, "Value": [value]})).collect::<Value>()})
@@ -257,7 +257,7 @@ fn by_token(r: Step<'_>) -> Value {
     filters(&[(&format!("tag:{}", tag::TOKEN), json!(r.token()))])
 }
 
-/// Reads the ids of what EC2 creates with a VPC.
+/// Reads the ids of the default resources that EC2 creates with a VPC.
 async fn read_defaults(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     let vpc = ("vpc-id", json!(r.id()));
     let groups =

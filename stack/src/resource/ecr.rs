@@ -29,7 +29,8 @@ const REPOSITORY: Spec = Spec {
         }),
         "repository",
     )),
-    // The URI that the API returns names one controller. This one works in every task definition.
+    // The URI that the API returns names one controller, so build an AWS-style URI, which works in every task
+    // definition.
     attributes: &[
         ("Arn", Path("repositoryArn")),
         (

@@ -246,12 +246,13 @@ const GATEWAY_ASSOCIATION: Spec = Spec {
     ..ECS
 };
 
-/// A description, unless it is that of something deleted, which ECS still describes.
+/// Returns the description, or null if the resource is `INACTIVE`: ECS still describes deleted resources.
 fn existing(description: &Value) -> Value {
     if at(description, "status") == "INACTIVE" { Value::Null } else { description.clone() }
 }
 
-/// ECS reserves these prefixes, with which the name of a stack may begin.
+/// Returns the capacity provider's name. A generated name gets `CFN-` in front if the stack's name starts with a prefix
+/// that ECS reserves.
 fn provider_name(r: Step<'_>) -> String {
     let name = r.name();
     let is_reserved = ["aws", "ecs", "fargate"].iter().any(|prefix| name.to_lowercase().starts_with(prefix));

@@ -17,7 +17,8 @@ const DESCRIBE: Read = Read::At(
     "LoadBalancerDescriptions/0",
 );
 
-/// A list property whose items are added and removed by two operations with a member of the same name.
+/// Defines a list property whose items are added and removed by two operations, each with a request field named like
+/// the property.
 macro_rules! listed {
     ($property:literal, $add:literal, $remove:literal, $item:expr) => {
         Items(Set {
@@ -129,7 +130,7 @@ fn health_check(r: Step<'_>) -> Value {
     json!({"LoadBalancerName": r.id(), "HealthCheck": r.or("HealthCheck", default)})
 }
 
-/// A stickiness policy can be neither changed nor deleted while a listener has it, so all are created anew.
+/// Recreates all stickiness policies, because a policy can be neither changed nor deleted while a listener uses it.
 async fn set_policies(r: Step<'_>) -> Result<Progress, Failure> {
     let name = json!({"LoadBalancerName": r.id()});
     let set =
@@ -163,7 +164,7 @@ async fn set_policies(r: Step<'_>) -> Result<Progress, Failure> {
     Ok(Progress::Done)
 }
 
-/// The response to the creation has only the DNS name.
+/// Reads the load balancer's attributes, because the create response contains only the DNS name.
 async fn read_attributes(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     let description = r.read(DESCRIBE).await?;
     for (name, source) in r.spec.attributes {

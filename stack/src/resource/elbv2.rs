@@ -12,7 +12,8 @@ use super::tag;
 pub(super) const TYPES: &[Spec] =
     &[LISTENER, LISTENER_CERTIFICATE, LISTENER_RULE, LOAD_BALANCER, TARGET_GROUP];
 
-/// The values to which removed attributes return. Other switches return to `false`, and other texts are empty.
+/// The default values that attributes get when they are removed from the template. Other booleans default to `false`,
+/// and other strings to empty.
 const DEFAULTS: &[(&str, &str)] = &[
     ("client_keep_alive.seconds", "3600"),
     ("deregistration_delay.timeout_seconds", "300"),
@@ -245,7 +246,7 @@ const LISTENER_CERTIFICATE: Spec = Spec {
     ..ELB
 };
 
-/// The attributes of the template, and the defaults of those that it no longer has.
+/// Returns the attributes in the template, plus the default values of attributes that were removed from it.
 fn attributes(r: Step<'_>, property: &str) -> Value {
     let is_target_group = property == "TargetGroupAttributes";
     let default = |key: &str| match key {
@@ -266,7 +267,8 @@ fn attributes(r: Step<'_>, property: &str) -> Value {
     tag::pairs(&attributes)
 }
 
-/// ModifyTargetGroup leaves absent members as they are, so those that were removed get their defaults.
+/// Builds the health check settings. `ModifyTargetGroup` leaves absent fields unchanged, so removed fields are sent
+/// with their defaults.
 fn health_check(r: Step<'_>) -> Value {
     let is_request = is_http(&r["Protocol"]);
     let protocol = r.or("HealthCheckProtocol", if is_request { r["Protocol"].clone() } else { json!("TCP") });

@@ -124,7 +124,7 @@ fn update(r: Step<'_>) -> Value {
     r.except("Tags", json!({"Name": r.name(), "Description": r.or("Description", "")}))
 }
 
-/// The name of a bus that is given by its name or its ARN, or not at all.
+/// Returns the name of an event bus that is given by name or ARN, or that of the default bus if none is given.
 fn bus(given: &Value) -> String {
     let given = text(given);
     let name = given.split_once(":event-bus/").map_or(given.as_str(), |(_, name)| name);

@@ -12,7 +12,7 @@ use crate::api::Failure;
 
 const IAM: Spec = Spec { service: "iam", ..BASE };
 
-/// The tag calls of a kind of resource, which `$member` names.
+/// Defines the tagging calls of one kind of IAM resource. `$member` is the request field that identifies the resource.
 macro_rules! tagging {
     ($kind:literal, $member:literal) => {
         Some(Tagging {
@@ -23,7 +23,7 @@ macro_rules! tagging {
     };
 }
 
-/// Inline policies of roles, users or groups. Each item is a whole request.
+/// Defines the inline policies of a role, user or group. Each item is a complete API request.
 macro_rules! inline {
     ($kind:literal, $items:expr) => {
         Items(Set {
@@ -38,7 +38,7 @@ macro_rules! inline {
     };
 }
 
-/// Attachments of managed policies. Each item is a whole request.
+/// Defines the attachments of managed policies. Each item is a complete API request.
 macro_rules! attached {
     ($kind:literal, $items:expr) => {
         Items(Set {
@@ -51,7 +51,7 @@ macro_rules! attached {
     };
 }
 
-/// The type of one inline policy.
+/// Defines the resource type for a single inline policy.
 macro_rules! inline_policy {
     ($kind:literal) => {
         Spec {
@@ -289,7 +289,8 @@ const OIDC_PROVIDER: Spec = Spec {
     ..IAM
 };
 
-/// Many templates create the one of ECS, and would collide if it were real.
+/// Service-linked roles are accepted but not created: many templates declare the role of ECS, and their stacks would
+/// collide.
 const SERVICE_LINKED_ROLE: Spec = Spec {
     name: "AWS::IAM::ServiceLinkedRole",
     no_effect: "*",
@@ -312,12 +313,12 @@ fn each(r: Step<'_>, property: &str, request: impl Fn(&Value) -> Value) -> Vec<V
     list(&r[property]).iter().map(request).collect()
 }
 
-/// The requests that attach the managed policies of a role, user or group.
+/// Returns the requests that attach the managed policies of a role, user or group.
 fn managed(r: Step<'_>, member: &str) -> Vec<Value> {
     each(r, "ManagedPolicyArns", |arn| json!({member: r.id(), "PolicyArn": arn}))
 }
 
-/// The requests that put its inline policies.
+/// Returns the requests that put the inline policies of a role, user or group.
 fn own(r: Step<'_>, member: &str) -> Vec<Value> {
     each(r, "Policies", |policy| merged(policy.clone(), &json!({member: r.id()})))
 }
@@ -346,7 +347,8 @@ async fn move_arn(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Fail
     Ok(Progress::Done)
 }
 
-/// The create call sets the first boundary, so that the principal never exists without it.
+/// Updates or removes the permissions boundary. The create call sets the initial boundary, so that the principal never
+/// exists without it.
 async fn set_boundary(r: Step<'_>, kind: &str) -> Result<Progress, Failure> {
     if r.old.is_some() {
         let verb = if r["PermissionsBoundary"].is_null() { "Delete" } else { "Put" };
@@ -385,7 +387,8 @@ async fn delete_policy(r: Step<'_>) -> Result<Progress, Failure> {
     r.call("DeletePolicy", json!({"PolicyArn": r.id()})).await.map(|_| Progress::Done)
 }
 
-/// A profile has at most one role, so adding one is not safe to repeat without looking.
+/// Sets the role of an instance profile. A profile has at most one role, so a retry must check the current role before
+/// adding it.
 async fn set_roles(r: Step<'_>, wanted: Vec<Value>) -> Result<Progress, Failure> {
     let request = |role: &Value| json!({"InstanceProfileName": r.id(), "RoleName": role});
     let profile = r.call("GetInstanceProfile", json!({"InstanceProfileName": r.id()})).await?;

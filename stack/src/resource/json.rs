@@ -1,10 +1,11 @@
-//! Reading properties and responses. Templates give scalars in any type, and names differ in case between the two.
+//! JSON functions for template properties and API responses. Templates may give a scalar as any JSON type, and field
+//! names differ in case between templates and responses.
 
 use serde_json::Value;
 
 pub(super) static NULL: Value = Value::Null;
 
-/// The value at a path such as `clusters/0/status`, or null. Names match without regard to case.
+/// Returns the value at a path such as `clusters/0/status`, or null. Names match without regard to case.
 pub(super) fn at<'a>(value: &'a Value, path: &str) -> &'a Value {
     let child = |value: &'a Value, name: &str| match value {
         Value::Object(map) => map.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, it)| it),
@@ -14,7 +15,7 @@ pub(super) fn at<'a>(value: &'a Value, path: &str) -> &'a Value {
     path.split('/').filter(|name| !name.is_empty()).try_fold(value, child).unwrap_or(&NULL)
 }
 
-/// A scalar as text, and a list or an object as JSON. Null is empty.
+/// Converts a scalar to text, and a list or an object to JSON. Null becomes the empty string.
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -23,7 +24,7 @@ pub(super) fn text(value: &Value) -> String {
     }
 }
 
-/// The items of a list. Any other value but null is the only item.
+/// Returns the items of a list. Null has no items, and any other value is treated as a single item.
 pub(super) fn list(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
@@ -32,12 +33,12 @@ pub(super) fn list(value: &Value) -> &[Value] {
     }
 }
 
-/// The first item of a list that has this text at `path`, or null.
+/// Returns the first item of a list that has the text `wanted` at `path`, or null.
 pub(super) fn find(items: &Value, path: &str, wanted: &str) -> Value {
     list(items).iter().find(|item| text(at(item, path)) == wanted).cloned().unwrap_or_default()
 }
 
-/// An integer, or 0.
+/// Parses a value as an integer. Returns 0 if it is not one.
 pub(super) fn number(value: &Value) -> i64 {
     text(value).parse().unwrap_or(0)
 }
@@ -46,7 +47,7 @@ pub(super) fn is_true(value: &Value) -> bool {
     text(value).eq_ignore_ascii_case("true")
 }
 
-/// Whether a value requests nothing: it is null, false or empty, or has only such members.
+/// Whether a value is null, false or empty, or contains only such values.
 pub(super) fn is_blank(value: &Value) -> bool {
     match value {
         Value::Array(items) => items.is_empty(),
@@ -55,7 +56,7 @@ pub(super) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Whether two values are equal once their scalars are converted.
+/// Whether two values are equal, ignoring the JSON types of their scalars.
 pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Array(one), Value::Array(other)) => {
@@ -69,7 +70,7 @@ pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// An object with the members of `over` in the place of those of `base`. A null in `over` removes a member.
+/// Merges the fields of `over` into `base`, overwriting existing fields. A null in `over` removes a field.
 pub(super) fn merged(base: Value, over: &Value) -> Value {
     let (Value::Object(mut map), Value::Object(over)) = (base.clone(), over) else {
         return if over.is_null() { base } else { over.clone() };
@@ -79,7 +80,7 @@ pub(super) fn merged(base: Value, over: &Value) -> Value {
     Value::Object(map)
 }
 
-/// An object with one member renamed.
+/// Returns a copy of an object with one field renamed.
 pub(super) fn renamed(value: &Value, from: &str, to: &str) -> Value {
     let mut value = value.clone();
     if let Some(map) = value.as_object_mut()
@@ -96,7 +97,7 @@ pub(super) fn is_function(value: &Value) -> bool {
     value.as_object().is_some_and(|map| map.len() == 1 && map.keys().all(is_name))
 }
 
-/// A value with null in the place of its functions.
+/// Returns a copy of a value with its unevaluated functions replaced by null.
 pub(super) fn without_functions(value: &Value) -> Value {
     match value {
         function if is_function(function) => Value::Null,
@@ -106,7 +107,7 @@ pub(super) fn without_functions(value: &Value) -> Value {
     }
 }
 
-/// The logical ids that the functions in a value name.
+/// Returns the logical ids that the functions in a value refer to.
 pub(super) fn references(value: &Value) -> Vec<&str> {
     match value {
         Value::Object(map) if is_function(value) => {
@@ -119,7 +120,7 @@ pub(super) fn references(value: &Value) -> Vec<&str> {
     }
 }
 
-/// A short text that changes with a value and is the same in every version, for client tokens. It is FNV-1a.
+/// Returns a short hash (FNV-1a) of a value, for client tokens. It is stable across Berth versions.
 pub(super) fn fingerprint(value: &Value) -> String {
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     format!("{:016x}", value.to_string().bytes().fold(0xcbf2_9ce4_8422_2325, mix))

@@ -1,4 +1,4 @@
-//! Runs a row of the table: checks, creates, updates and deletes a resource of any type.
+//! Implements validation, creation, update and deletion for every resource type that a `Spec` describes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use super::step::{Step, is_missing, or_missing};
 use super::{Context, Declared, Physical, Progress, Properties, Type, limits, tag};
 use crate::api::{Api, Failure};
 
-/// Set on a resource that existed before its stack, until it has the template's settings.
+/// The attribute that marks an imported resource until the template's settings have been applied to it.
 const IMPORTED: &str = "_IsImported";
 
-/// The codes of a deletion that can succeed once tasks have stopped or machines are gone.
+/// The error codes of a deletion that can succeed later, once tasks have stopped or machines have been deleted.
 const IN_USE: &str = "DependencyViolation ResourceInUse ResourceInUseException ScalingActivityInProgress \
     UpdateInProgressException ClusterContainsTasksException ClusterContainsContainerInstancesException";
 
-/// The codes with which EC2 says that a rule is already there, or already gone.
+/// The error codes with which EC2 reports that a rule already exists, or was already removed.
 const AS_WANTED: &str = "InvalidPermission.Duplicate InvalidPermission.NotFound";
 
 #[async_trait]
@@ -77,7 +77,7 @@ impl Type for Spec {
     async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure> {
         let none = Physical::default();
         let step = self.step(context, properties, &none);
-        // The change set could not see the values that come from other resources.
+        // Validate again, because the change set could not see values that come from other resources.
         if let Some(problem) = (self.check)(step) {
             return Err(Failure::new(problem));
         }
@@ -177,7 +177,7 @@ impl Spec {
     }
 }
 
-/// The requests that creating a resource would send, as far as the table shows them.
+/// Returns the requests that creating a resource would send, as far as its `Spec` declares them.
 fn requests(step: Step<'_>) -> Vec<(&'static str, Value)> {
     if (step.spec.is_inert)(step) {
         return Vec::new();
@@ -201,7 +201,7 @@ fn requests(step: Step<'_>) -> Vec<(&'static str, Value)> {
     requests
 }
 
-/// The context of a resource that is only checked.
+/// Returns a placeholder context, for validating a resource without creating it.
 fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags) -> Context<'a> {
     Context {
         api,
@@ -225,8 +225,8 @@ fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags
     }
 }
 
-/// The resource that an earlier attempt created, or that is imported. Fails if somebody else's is in the way, because many
-/// create calls would overwrite it.
+/// Finds the resource that an earlier attempt created, or that is to be imported. Fails if an unrelated resource has
+/// the same name, because many create calls would overwrite it.
 async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
     let Context { is_repeated, may_import, stack_name, .. } = step.context;
     let (read, is_own) = match step.spec.find {
@@ -244,7 +244,7 @@ async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
     let mut physical = describe(step, &description);
     let tags = match step.spec.tags.filter(|_| !is_own) {
         Some(tagging) => tag::read(Step { physical: &physical, ..step }, tagging).await?,
-        // Without tags, an earlier attempt cannot be told from a resource that was there before.
+        // Without tags, the result of an earlier attempt cannot be distinguished from a resource that already existed.
         None if is_repeated => return Ok(Some(physical)),
         None => tag::Tags::new(),
     };
@@ -320,7 +320,7 @@ async fn update_set(step: Step<'_>, set: Set) -> Result<(), Failure> {
 async fn remove(step: Step<'_>, set: Set, item: &Value) -> Result<(), Failure> {
     match or_missing(step.edit(set.remove, item).await) {
         Err(failure) if has(AS_WANTED, &failure.code) => Ok(()),
-        // A record with other values is no longer the template's.
+        // The DNS record's values were changed outside the stack, so leave it alone.
         Err(failure) if failure.code == "InvalidChangeBatch" && failure.message.contains("do not match") => {
             Ok(())
         }

@@ -1,7 +1,9 @@
-//! Dependencies that templates leave out. On AWS they mostly hold by luck, because its resources take so long.
+//! Implied dependencies that templates leave out. On AWS such templates mostly work by luck, because resources take so
+//! long to create.
 //!
-//! A *workload* starts tasks. A *support* is attached to something that the workload refers to: a policy to its role, a rule
-//! to its security group, a listener to its target group, hosts to its cluster. The workload is created after its supports.
+//! A *workload* starts tasks. A *support* is attached to something that the workload refers to: a policy to its role, a
+//! rule to its security group, a listener to its target group, hosts to its cluster. The workload is created after its
+//! supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +14,8 @@ use super::spec::has;
 const WORKLOADS: &str = "AWS::ECS::Service AWS::ECS::TaskSet AWS::ECS::ExpressGatewayService AWS::ECS::Daemon \
     AWS::Events::Rule AWS::Scheduler::Schedule";
 
-/// The types of supports, with the properties that name what they are attached to.
+/// The resource types that must exist before the workloads that use them, each with the properties that name the
+/// resource it is attached to.
 const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::AutoScaling::AutoScalingGroup", "LaunchTemplate MixedInstancesPolicy LaunchConfigurationName"),
     ("AWS::AutoScaling::LaunchConfiguration", "UserData"),
@@ -30,15 +33,15 @@ const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::IAM::RolePolicy", "RoleName"),
 ];
 
-/// Types that need a gateway to be attached or a block to be associated first: the type, the support, and the property
-/// in each that names the same resource.
+/// Types that need a gateway to be attached or a CIDR block to be associated first. Each entry has the type, its
+/// prerequisite type, and the property in each that names the same resource.
 const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
     ("AWS::EC2::Route", "AWS::EC2::VPCGatewayAttachment", "GatewayId", "InternetGatewayId"),
     ("AWS::EC2::Subnet", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
 ];
 
-/// Dependencies that templates leave out, as pairs of logical ids: the first is created after the second, and deleted before it.
-/// The engine ignores a pair that would close a cycle.
+/// Returns the dependencies that templates leave out, as pairs of logical ids: the first is created after the second,
+/// and deleted before it. The engine ignores a pair that would create a cycle.
 pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     for (kind, support, property, support_property) in PREREQUISITES {
@@ -57,7 +60,8 @@ pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
     pairs
 }
 
-/// The supports of everything that a workload reaches, also through other supports.
+/// Returns the supporting resources (such as policies and listeners) attached to anything that a workload refers to,
+/// directly or indirectly.
 fn supports_of<'a>(
     workload: &'a Declared,
     by_id: &BTreeMap<&str, &'a Declared>,
@@ -67,7 +71,7 @@ fn supports_of<'a>(
         (BTreeSet::new(), BTreeSet::new(), vec![workload.logical_id.as_str()]);
     while let Some(id) = next.pop() {
         let Some(resource) = by_id.get(id).filter(|_| seen.insert(id)) else { continue };
-        // A policy or a rule names what it permits, which may be anything in the template.
+        // Do not follow the references of policies and security group rules, which may name anything in the template.
         if !resource.type_name.starts_with("AWS::IAM::") && !resource.type_name.contains("SecurityGroup") {
             next.extend(resource.properties.values().flat_map(references));
         }
@@ -78,7 +82,7 @@ fn supports_of<'a>(
     found
 }
 
-/// The logical ids of the supports of these types, by what they are attached to.
+/// Returns the logical ids of the resources of these types, keyed by the resource that they are attached to.
 fn attached<'a>(resources: &'a [Declared], types: &[(&str, &str)]) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut supports: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for resource in resources {

@@ -15,7 +15,7 @@ pub(super) const TYPES: &[Spec] = &[HOSTED_ZONE, RECORD_SET, RECORD_SET_GROUP];
 /// The attribute with the id of a record's zone, which a template may give by name.
 const ZONE: &str = "_Zone";
 
-/// The members that identify a record.
+/// The fields that identify a DNS record.
 const KEY: &str = "Name Type SetIdentifier";
 
 const ROUTE53: Spec = Spec { service: "route53", ..BASE };
@@ -84,8 +84,8 @@ const RECORD_SET_GROUP: Spec = Spec {
     ..ROUTE53
 };
 
-/// A new record is created, so that one which exists is not overwritten. A deletion names the values, so that it spares one
-/// which somebody else has written.
+/// Defines a set of DNS records. A new record is added with `CREATE`, so that an existing record is not overwritten. A
+/// deletion includes the values, so that it spares a record that was changed outside the stack.
 const fn records(items: fn(Step<'_>) -> Vec<Value>) -> Part {
     Items(Set {
         items,
@@ -107,7 +107,7 @@ fn change(r: Step<'_>, action: &str, record: &Value) -> Value {
     json!({"HostedZoneId": r.attribute(ZONE), "ChangeBatch": {"Changes": changes}})
 }
 
-/// A record of a template in the form of the API.
+/// Converts a template's record to the API's format.
 fn record(given: &Value) -> Value {
     let values: Vec<Value> = list(&given["ResourceRecords"]).iter().map(|it| json!({"Value": it})).collect();
     let alias = given.get("AliasTarget").map(|alias| merged(json!({"EvaluateTargetHealth": false}), alias));
@@ -125,12 +125,12 @@ fn tagged(r: Step<'_>, more: Value) -> Value {
     merged(json!({"ResourceType": "hostedzone", "ResourceId": r.id()}), &more)
 }
 
-/// An id without `/hostedzone/`.
+/// Returns a hosted zone id without the `/hostedzone/` prefix.
 fn short(id: &Value) -> String {
     text(id).rsplit('/').next().unwrap_or_default().to_owned()
 }
 
-/// The id of the zone that a record names.
+/// Returns the id of the hosted zone that a record refers to.
 async fn zone(r: Step<'_>) -> Result<Value, Failure> {
     let Some(name) = r["HostedZoneName"].as_str() else {
         let missing = || Failure::new("Either HostedZoneId or HostedZoneName is required.");
@@ -145,7 +145,8 @@ async fn zone(r: Step<'_>) -> Result<Value, Failure> {
     }
 }
 
-/// Sets what the create call cannot: more VPCs, and tags. A private zone always keeps a VPC, so new ones come first.
+/// Sets what the create call cannot: additional VPCs, and tags. A private zone must always have a VPC, so new VPCs are
+/// associated before old ones are removed.
 async fn configure_zone(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     let zone = r.call("GetHostedZone", json!({"Id": r.id()})).await?;
     physical.attributes.insert("NameServers".to_owned(), json!(list(&zone["DelegationSet"]["NameServers"])));

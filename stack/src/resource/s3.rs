@@ -1,7 +1,7 @@
 //! S3 buckets and their policies, through the calls of `berth.s3.v1`.
 //!
-//! Berth has no versions and no KMS. A template that relies on either is rejected. CDK's bootstrap bucket does not: its objects
-//! are named by their hashes, and it names no key.
+//! Berth has no object versioning and no KMS, and rejects a template that relies on either. CDK's bootstrap bucket
+//! relies on neither: its objects are named by their hashes, and it specifies no key.
 
 use serde_json::{Value, json};
 
@@ -14,13 +14,13 @@ use super::step::Step;
 
 pub(super) const TYPES: &[Spec] = &[BUCKET, BUCKET_POLICY];
 
-/// The members of a lifecycle rule that Berth has.
+/// The fields of a lifecycle rule that Berth supports.
 const RULE_MEMBERS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
     NoncurrentVersionExpiration NoncurrentVersionExpirationInDays Prefix Status";
 
 const S3: Spec = Spec { service: "s3", ..BASE };
 
-/// The API replaces all tags at once.
+/// Sets a bucket's tags. The S3 API replaces all tags at once.
 const PUT_TAGS: Edit = Edit("PutBucketTagging", |r, _| setting(r, json!({"tags": r.tag_map()})));
 
 const BUCKET: Spec = Spec {

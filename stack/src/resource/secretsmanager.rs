@@ -75,7 +75,8 @@ const RESOURCE_POLICY: Spec = Spec {
     ..SECRETS
 };
 
-/// Stores a new version. Its id begins with a mark of the settings, by which a repetition and a rollback know it.
+/// Stores a new version of the secret. The version id starts with a fingerprint of the settings, so that a retry or a
+/// rollback can recognise it.
 async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
     let secret = r.call("DescribeSecret", json!({"SecretId": r.id()})).await?;
     let (current, previous) = (version(&secret, "AWSCURRENT"), version(&secret, "AWSPREVIOUS"));
@@ -108,12 +109,13 @@ async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
     Ok(Progress::Done)
 }
 
-/// It says nothing about a literal value.
+/// Returns the prefix of a version id: the token and a hash of the generation settings. It reveals nothing about a
+/// literal secret value.
 fn mark(r: Step<'_>) -> String {
     format!("{}-{}", r.token(), fingerprint(&r["GenerateSecretString"]))
 }
 
-/// The id of the version with a stage, or nothing.
+/// Returns the id of the secret's version that has this stage, or an empty string.
 fn version(secret: &Value, stage: &str) -> String {
     let mut versions = secret["VersionIdsToStages"].as_object().into_iter().flatten();
     versions

@@ -115,7 +115,7 @@ fn namespace_change(r: Step<'_>) -> Value {
     json!({"Id": r.id(), "Namespace": r.only("Properties", json!({"Description": r.or("Description", "")}))})
 }
 
-/// The operation that creates a namespace has ended when the call returns.
+/// Creates a namespace. Its Cloud Map operation has already finished when the call returns.
 async fn create_namespace(r: Step<'_>) -> Result<Value, Failure> {
     let Some(create) = r.spec.checked else { return Ok(Value::Null) };
     let started = r.send(create).await?;
@@ -136,7 +136,7 @@ async fn find_service(r: Step<'_>) -> Result<Value, Failure> {
     own(r, &r.all("ListServices", request, "Services").await?, "Service").await
 }
 
-/// The namespace or service of this name among the summaries, if this step created it.
+/// Returns the namespace or service with this resource's name among the summaries, if this step created it.
 async fn own(r: Step<'_>, summaries: &Value, kind: &str) -> Result<Value, Failure> {
     let named = list(summaries).iter().filter(|it| text(&it["Name"]).eq_ignore_ascii_case(&r.name()));
     for summary in named {

@@ -41,7 +41,8 @@ const TOPIC: Spec = Spec {
     ..SNS
 };
 
-/// One to a function is that of CDK's drain hook: see [`super::cdk::review`].
+/// An SNS subscription. A Lambda subscription is accepted only for CDK's drain hook, and is not created: see
+/// [`super::cdk::review`].
 const SUBSCRIPTION: Spec = Spec {
     name: "AWS::SNS::Subscription",
     mutable: ATTRIBUTES,
@@ -104,8 +105,8 @@ fn attribute(topic: &Value, name: &str, value: &Value) -> Value {
     json!({"TopicArn": topic, "AttributeName": name, "AttributeValue": text(value)})
 }
 
-/// A subscription that would be in the way. The list does not show the ARN of a pending one, so a repeated creation
-/// subscribes again, which returns the same ARN.
+/// Finds an existing subscription that conflicts with this one. The list does not show the ARN of a pending
+/// subscription, so a retried creation subscribes again, which returns the same ARN.
 async fn find(r: Step<'_>) -> Result<Value, Failure> {
     if r.context.is_repeated {
         return Ok(Value::Null);
@@ -115,7 +116,7 @@ async fn find(r: Step<'_>) -> Result<Value, Failure> {
     Ok(list(&all).iter().find(is_wanted).map(|it| it["SubscriptionArn"].clone()).unwrap_or_default())
 }
 
-/// The inline subscriptions of a topic. The ARN of each is an attribute.
+/// Updates the inline subscriptions of a topic, and stores the ARN of each as an attribute.
 async fn update_subscriptions(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     let name = |subscription: &Value| {
         format!("_{} {}", text(&subscription["Protocol"]), text(&subscription["Endpoint"]))

@@ -1,7 +1,8 @@
-//! The form of a row in the table of resource types. [`super::lifecycle`] runs it.
+//! The declarative description of a resource type. [`super::lifecycle`] executes it.
 //!
-//! Most properties are members of the create call, so a row mostly names the exceptions. Lists of names are separated by
-//! spaces. Functions that build a request must not fail: they also run on incomplete properties, to check member names.
+//! Most properties are fields of the create call, so a `Spec` mostly lists the exceptions. Lists of names are separated
+//! by spaces. Functions that build a request must not fail: they also run on incomplete properties, to check field
+//! names.
 
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -10,146 +11,152 @@ use super::step::Step;
 use super::{Physical, Progress, Properties};
 use crate::api::Failure;
 
-/// A resource type.
+/// The declarative description of a resource type: its properties, and the API calls that manage it.
 #[derive(Clone, Copy)]
 pub(super) struct Spec {
     pub(super) name: &'static str,
-    /// The service that its calls go to.
+    /// The AWS service that this type's calls go to.
     pub(super) service: &'static str,
     pub(super) naming: Option<Naming>,
     /// Properties that are updated in place.
     pub(super) mutable: &'static str,
-    /// Properties whose change replaces the resource, as that of its name does.
+    /// Properties whose change replaces the resource. A change of name does so too.
     pub(super) immutable: &'static str,
-    /// Properties that are accepted and not sent. `*` accepts all.
+    /// Properties that are accepted but not sent to the API. `*` accepts every property.
     pub(super) no_effect: &'static str,
     pub(super) required: &'static str,
     /// Whether a change of an immutable property, from the first value to the second, needs no replacement after all.
     pub(super) survives: fn(&str, &Value, &Value) -> bool,
-    /// Why these properties are rejected. A value that is not known yet is null.
+    /// Returns an error message if the properties are invalid. A value that is not known yet is null.
     pub(super) check: fn(Step<'_>) -> Option<String>,
     pub(super) note: fn(&Properties) -> Option<&'static str>,
     /// Whether no call is made for a resource with these properties.
     pub(super) is_inert: fn(Step<'_>) -> bool,
     pub(super) find: Find,
-    /// Returns a description in the same form as `find`.
+    /// The call that creates the resource. It returns a description in the same form as `find`.
     pub(super) create: Option<Read>,
-    /// A call whose members are checked in the change set, where `create` or a part is a function.
+    /// A call whose field names are validated in the change set, for types whose `create` or parts are opaque
+    /// functions.
     pub(super) checked: Option<Call>,
     pub(super) id: Source,
     pub(super) attributes: &'static [(&'static str, Source)],
     pub(super) tags: Option<Tagging>,
-    /// In the order in which they are applied.
+    /// The settings that are applied after the create call and in updates, in this order.
     pub(super) parts: &'static [Part],
     pub(super) wait: Option<Hook>,
     pub(super) delete: Delete,
 }
 
-/// The property with a resource's name, and the form of the name that is generated without it.
+/// The property that holds a resource's name, and the form of the name that is generated if the property is absent.
 #[derive(Clone, Copy)]
 pub(super) struct Naming {
     pub(super) property: &'static str,
     pub(super) length: usize,
     pub(super) is_lowercase: bool,
-    /// Whether a replacement needs another name.
+    /// Whether names must be unique, so that a replacement needs a different name.
     pub(super) is_unique: bool,
 }
 
-/// An operation and its request.
+/// An API operation, and the function that builds its request.
 #[derive(Clone, Copy)]
 pub(super) struct Call(pub(super) &'static str, pub(super) fn(Step<'_>) -> Value);
 
-/// An operation, and its request for one item.
+/// An API operation, and the function that builds its request for one item.
 #[derive(Clone, Copy)]
 pub(super) struct Edit(pub(super) &'static str, pub(super) fn(Step<'_>, &Value) -> Value);
 
-/// A step that is more than one call, and that may change the resource's id and attributes.
+/// A custom step that makes several calls, and that may change the resource's id and attributes.
 pub(super) type Hook = for<'a> fn(Step<'a>, &'a mut Physical) -> BoxFuture<'a, Result<Progress, Failure>>;
 
-/// Calls that return a value. Null means that there is none.
+/// API calls that produce a value. Null means that nothing was found.
 #[derive(Clone, Copy)]
 pub(super) enum Read {
-    /// The part of the response at a path.
+    /// Makes the call, and returns the part of the response at this path.
     At(Call, &'static str),
-    /// What a function selects from the response.
+    /// Makes the call, and returns the value that the function selects from the response.
     Select(Call, fn(Step<'_>, &Value) -> Value),
     With(for<'a> fn(Step<'a>) -> BoxFuture<'a, Result<Value, Failure>>),
 }
 
-/// How a resource is found before it is created.
+/// How to check whether a resource already exists before creating it.
 #[derive(Clone, Copy)]
 pub(super) enum Find {
-    /// Creating it twice has no other effect than once.
+    /// No lookup is needed, because the creation is idempotent.
     Unneeded,
-    /// By its name or its other properties. Unless the name was generated, what is found may be somebody else's.
+    /// Looks the resource up by its name or other properties. Unless the name was generated, the result may not belong
+    /// to this stack.
     ByName(Read),
-    /// By the token of the step, so that only an earlier attempt is found.
+    /// Looks the resource up by the step's token, which finds only the result of an earlier attempt.
     ByToken(Read),
 }
 
-/// Where the id or an attribute comes from.
+/// The source of a resource's id or of one of its attributes.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Id,
     /// The custom or generated name.
     Name,
-    /// A path in the description.
+    /// The value at this path in the API's description of the resource.
     Path(&'static str),
-    /// A property. It follows updates.
+    /// The value of this template property, which is refreshed on updates.
     Property(&'static str),
-    /// A function of the description.
+    /// A value that is computed from the API's description of the resource.
     Derived(fn(Step<'_>, &Value) -> Value),
 }
 
-/// The calls for tags.
+/// The API calls that read, add and remove a resource's tags.
 #[derive(Clone, Copy)]
 pub(super) struct Tagging {
-    /// Returns a list of pairs or a map.
+    /// Reads the tags, as a list of pairs or a map.
     pub(super) read: Read,
-    /// The item is a list of `Key` and `Value`.
+    /// Adds or overwrites tags. Its item is a list of objects with `Key` and `Value`.
     pub(super) put: Edit,
-    /// The item is a list of keys.
+    /// Removes tags. Its item is a list of tag keys.
     pub(super) remove: Edit,
 }
 
-/// What is applied after the create call and in updates. Each is safe to repeat.
+/// A group of settings that is applied after the create call and in updates. Each is safe to repeat.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
-    /// A call for when one of these properties has changed. The create call has set them.
+    /// A call that is made when one of these properties changes. It is skipped on creation, because the create call
+    /// sets them.
     Update(&'static str, Call),
-    /// The same for properties that the create call lacks.
+    /// A call that is made when one of these properties changes, and also on creation, because the create call does not
+    /// set them.
     Setting(&'static str, Call),
-    /// A property that the create call lacks, with one call to set it and one to remove it.
+    /// A property that the create call does not set, with one call to set it and one to remove it.
     Optional(&'static str, Call, Call),
     Items(Set),
-    /// A function for when one of these properties has changed, also from nothing.
+    /// A function that runs when one of these properties changes or is first set.
     When(&'static str, Hook),
     Always(Hook),
 }
 
-/// Items that are added and removed one by one.
+/// A collection of items, such as rules or policies, that are added to and removed from a resource one by one.
 #[derive(Clone, Copy)]
 pub(super) struct Set {
     pub(super) items: fn(Step<'_>) -> Vec<Value>,
-    /// The members that identify an item, if `add` overwrites one with the same. Empty: an item that changes is removed first.
+    /// The fields that identify an item, if `add` overwrites an item with the same key. If empty, a changed item is
+    /// removed and then added.
     pub(super) key: &'static str,
     pub(super) add: Edit,
     pub(super) remove: Edit,
-    /// Whether the items are removed when the resource is deleted, because they would prevent or outlast that.
+    /// Whether the items are removed when the resource is deleted, because they would block the deletion or be left
+    /// behind.
     pub(super) is_undone: bool,
 }
 
-/// How a resource is deleted, after the items of its sets.
+/// How a resource is deleted, after the items of its `Set`s have been removed.
 #[derive(Clone, Copy)]
 pub(super) enum Delete {
     Nothing,
     Once(Call),
-    /// The call, and then a wait until `find` returns nothing.
+    /// Makes the call, and then waits until `find` returns nothing.
     Slowly(Call),
     Steps(for<'a> fn(Step<'a>) -> BoxFuture<'a, Result<Progress, Failure>>),
 }
 
-/// A type without properties or calls.
+/// The default `Spec`, without properties or calls, which the resource types override.
 pub(super) const BASE: Spec = Spec {
     name: "",
     service: "",
@@ -173,22 +180,23 @@ pub(super) const BASE: Spec = Spec {
     delete: Delete::Nothing,
 };
 
-/// A unique name of at most this length.
+/// Returns the naming rule for a unique name of at most `length` characters.
 pub(super) const fn named(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: true })
 }
 
-/// The same in lower case.
+/// Like [`named`], but generated names are in lower case.
 pub(super) const fn named_in_lowercase(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }
 
-/// A name that a replacement can share, because it is a family or is unique only within another resource.
+/// Returns the naming rule for a name that a replacement can share, because it is a family or is unique only within
+/// another resource.
 pub(super) const fn labelled(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: false })
 }
 
-/// Whether a list of names has this one.
+/// Whether the space-separated list `names` contains `name`.
 pub(super) fn has(names: &str, name: &str) -> bool {
     names.split_whitespace().any(|one| one == name)
 }

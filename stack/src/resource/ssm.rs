@@ -53,7 +53,8 @@ const PARAMETER: Spec = Spec {
     ..BASE
 };
 
-/// A generated name has a prefix, because that of the stack may begin with `aws` or `ssm`, which are reserved.
+/// Returns the parameter's name. A generated name gets a prefix, because the stack's name may start with `aws` or
+/// `ssm`, which are reserved.
 fn name(r: Step<'_>) -> String {
     r.custom_name().unwrap_or_else(|| format!("CFN-{}", r.name()))
 }

@@ -1,4 +1,4 @@
-//! One resource during one step: its properties, its names, and calls on its behalf.
+//! One resource during one step of a stack operation: access to its properties and names, and API calls on its behalf.
 
 use std::ops::Index;
 use std::sync::LazyLock;
@@ -10,12 +10,12 @@ use super::spec::{Call, Edit, Read, Spec, has};
 use super::{Context, Physical, Properties, limits, tag};
 use crate::api::Failure;
 
-/// The length of a generated name that is only an id.
+/// The maximum length of a generated name for a type without a name property, where it serves only as the id.
 const ID_LENGTH: usize = 128;
 
 static NO_PROPERTIES: LazyLock<Properties> = LazyLock::new(Properties::new);
 
-/// Indexing gives a property, or null.
+/// A resource during one step of a stack operation. Indexing by name returns a property, or null.
 #[derive(Clone, Copy)]
 pub(super) struct Step<'a> {
     pub(super) spec: &'a Spec,
@@ -23,11 +23,11 @@ pub(super) struct Step<'a> {
     pub(super) properties: &'a Properties,
     /// The properties before an update.
     pub(super) old: Option<&'a Properties>,
-    /// Empty before the resource is created.
+    /// The resource's id and attributes. Empty before the resource is created.
     pub(super) physical: &'a Physical,
 }
 
-/// Whether a call failed because its object does not exist. Several services say so only in the message.
+/// Whether a call failed because its resource does not exist. Several services report that only in the message.
 pub(super) fn is_missing(failure: &Failure) -> bool {
     const CODES: [&str; 5] = ["NotFound", "NoSuch", "DoesNotExist", "NotAttached", "NotActive"];
     const VAGUE: &str = "ValidationError ClientException InvalidParameterException InvalidChangeBatch";
@@ -36,7 +36,7 @@ pub(super) fn is_missing(failure: &Failure) -> bool {
         || (has(VAGUE, &failure.code) && PHRASES.iter().any(|phrase| failure.message.contains(phrase)))
 }
 
-/// Null in the place of the failure that an object does not exist.
+/// Converts a "not found" failure into null.
 pub(super) fn or_missing(result: Result<Value, Failure>) -> Result<Value, Failure> {
     match result {
         Err(failure) if is_missing(&failure) => Ok(Value::Null),
@@ -59,7 +59,7 @@ impl<'a> Step<'a> {
         self.physical.attributes.get(name).unwrap_or(&NULL)
     }
 
-    /// The attribute `_Arn` or `Arn`, or else the id.
+    /// Returns the attribute `_Arn` or `Arn`, or else the id.
     pub(super) fn arn(self) -> &'a str {
         self.attribute("_Arn")
             .as_str()
@@ -67,7 +67,7 @@ impl<'a> Step<'a> {
             .unwrap_or_else(|| self.id())
     }
 
-    /// The ARN of something in the stack's region.
+    /// Builds the ARN of a resource in the stack's account and region.
     pub(super) fn arn_of(self, service: &str, resource: &str) -> Value {
         let Context { partition, region, account, .. } = self.context;
         json!(format!("arn:{partition}:{service}:{region}:{account}:{resource}"))
@@ -77,7 +77,7 @@ impl<'a> Step<'a> {
         self.spec.naming.map(|naming| text(&self[naming.property])).filter(|name| !name.is_empty())
     }
 
-    /// The custom name, or `STACK-LOGICALID-TOKEN` with the first two shortened to fit.
+    /// Returns the custom name, or else `STACK-LOGICALID-TOKEN` with the first two parts shortened to fit.
     pub(super) fn name(self) -> String {
         self.custom_name().unwrap_or_else(|| {
             let Context { stack_name, logical_id, token, .. } = self.context;
@@ -94,33 +94,34 @@ impl<'a> Step<'a> {
         })
     }
 
-    /// A property, or the default to which its removal returns.
+    /// Returns a property, or `default` if the template does not set it.
     pub(super) fn or(self, property: &str, default: impl Into<Value>) -> Value {
         if self[property].is_null() { default.into() } else { self[property].clone() }
     }
 
-    /// The items of a list property.
+    /// Returns the items of a list property.
     pub(super) fn items(self, property: &str) -> Vec<Value> {
         list(&self[property]).to_vec()
     }
 
-    /// A request with these properties, and the members of `more`.
+    /// Builds a request from the properties in `names` and the fields of `more`.
     pub(super) fn only(self, names: &str, more: Value) -> Value {
         self.request(|name| has(names, name), &more)
     }
 
-    /// A request with all properties that have an effect but these, and the members of `more`.
+    /// Builds a request from all effective properties except those in `names`, and the fields of `more`.
     pub(super) fn except(self, names: &str, more: Value) -> Value {
         self.request(|name| self.spec.obeys(name) && !has(names, name), &more)
     }
 
-    /// The resource as it was before the update. Before its creation it has no properties and no stack tags.
+    /// Returns the resource as it was before the update. During creation, that state has no properties and no stack
+    /// tags.
     pub(super) fn before(self) -> Self {
         let context = Context { tags: self.context.old_tags, ..self.context };
         Self { context, properties: self.old.unwrap_or_else(|| &NO_PROPERTIES), old: None, ..self }
     }
 
-    /// Whether the step changes one of these properties. `*` is any that has an effect, except the tags.
+    /// Whether the step changes one of these properties. `*` matches any property that has an effect, except the tags.
     pub(super) fn changes(self, names: &str) -> bool {
         let before = self.before();
         let differs = |name: &str| !json::is_same(&before[name], &self[name]);
@@ -130,17 +131,18 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A property with its default if the step changes it, and otherwise null, so that it is not sent.
+    /// Returns a property (or `default` if it was removed) if the step changes it. Otherwise returns null, so that it
+    /// is not sent.
     pub(super) fn changed(self, property: &str, default: impl Into<Value>) -> Value {
         if self.changes(property) { self.or(property, default) } else { Value::Null }
     }
 
-    /// All tags, as a list of `Key` and `Value`.
+    /// Returns all tags that the resource should have, as a list of `Key` and `Value` objects.
     pub(super) fn tags(self) -> Value {
         tag::pairs(&tag::wanted(self))
     }
 
-    /// All tags, as a map.
+    /// Returns all tags that the resource should have, as a map.
     pub(super) fn tag_map(self) -> Value {
         json!(tag::wanted(self))
     }
@@ -166,7 +168,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The items at `path` of all pages of an operation that has a `NextToken`.
+    /// Calls an operation that is paginated with `NextToken`, and returns the items at `path` from all pages.
     pub(super) async fn all(self, operation: &str, input: Value, path: &str) -> Result<Value, Failure> {
         let (mut items, mut token) = (Vec::new(), Value::Null);
         for _ in 0..limits::PAGES {

@@ -1,6 +1,7 @@
-//! The tags of a resource: the stack's, its own, and those that say which stack created it.
+//! The tags of a resource: the stack's tags, its own, and marker tags that record which stack created it.
 //!
-//! Tags that somebody else added are left alone. AWS's prefix `aws:` is reserved in the API, so the stack's marks lack it.
+//! Tags that were added outside the stack are left alone. The prefix `aws:` is reserved in the API, so the marker tags
+//! do not have it.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +14,25 @@ use crate::api::Failure;
 
 pub(super) const STACK: &str = "cloudformation:stack-name";
 pub(super) const LOGICAL_ID: &str = "cloudformation:logical-id";
-/// Identifies one physical resource, so that a repeated creation finds it.
+/// The tag that identifies one physical resource, so that a retried creation finds it.
 pub(super) const TOKEN: &str = "cloudformation:token";
 
 pub(super) type Tags = BTreeMap<String, String>;
 
-/// The calls of most services.
+/// The tagging calls that most services use, which identify the resource by ARN.
 pub(super) const BY_ARN: Tagging = Tagging {
     read: Read::At(Call("ListTagsForResource", |r| json!({"ResourceArn": r.arn()})), "Tags"),
     put: Edit("TagResource", |r, tags| json!({"ResourceArn": r.arn(), "Tags": tags})),
     remove: Edit("UntagResource", |r, keys| json!({"ResourceArn": r.arn(), "TagKeys": keys})),
 };
 
-/// The same where tags are a map.
+/// Like [`BY_ARN`], for services whose tags are a map.
 pub(super) const MAP_BY_ARN: Tagging = Tagging {
     put: Edit("TagResource", |r, tags| json!({"ResourceArn": r.arn(), "Tags": parse(tags)})),
     ..BY_ARN
 };
 
-/// The tags that a resource should have.
+/// Returns the tags that a resource should have.
 pub(super) fn wanted(step: Step<'_>) -> Tags {
     let mut tags = step.context.tags.clone();
     let template = json::find(&step["TagSpecifications"], "ResourceType", "launch-template");
@@ -44,7 +45,7 @@ pub(super) fn wanted(step: Step<'_>) -> Tags {
     tags
 }
 
-/// Reads a map, or a list of `Key` and `Value`.
+/// Parses tags from a map, or from a list of `Key` and `Value` objects.
 pub(super) fn parse(tags: &Value) -> Tags {
     match tags {
         Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), text(value))).collect(),
@@ -52,17 +53,17 @@ pub(super) fn parse(tags: &Value) -> Tags {
     }
 }
 
-/// A list of `Key` and `Value`.
+/// Converts tags to a list of `Key` and `Value` objects.
 pub(super) fn pairs(tags: &Tags) -> Value {
     tags.iter().map(|(key, value)| json!({"Key": key, "Value": value})).collect()
 }
 
-/// A list of keys as a list of `Key`.
+/// Converts a list of tag keys to a list of objects with a `Key` field.
 pub(super) fn keys(keys: &Value) -> Value {
     list(keys).iter().map(|key| json!({"Key": key})).collect()
 }
 
-/// The tags that a resource has.
+/// Reads a resource's current tags from the API.
 pub(super) async fn read(step: Step<'_>, tagging: Tagging) -> Result<Tags, Failure> {
     Ok(parse(&or_missing(step.read(tagging.read).await)?))
 }
@@ -74,7 +75,7 @@ pub(super) async fn update(step: Step<'_>, tagging: Tagging, old: &Tags) -> Resu
     if !removed.is_empty() {
         step.edit(tagging.remove, &json!(removed)).await?;
     }
-    // The tags of an Auto Scaling group have more members than key and value.
+    // An Auto Scaling group's tags have more fields than key and value, so check the `Tags` property too.
     if new != *old || step.changes("Tags") {
         step.edit(tagging.put, &pairs(&new)).await?;
     }

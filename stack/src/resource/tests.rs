@@ -1,4 +1,4 @@
-//! The table's rules, against an API that responds as each test says. `tests/api` runs every type against the real one.
+//! Tests of the resource types against a scripted API. `tests/api` runs every type against the real API.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -44,7 +44,7 @@ impl Api for Scripted {
     }
 }
 
-/// An API, and the calls that it gets.
+/// Returns a scripted API, and a channel that receives the calls made to it.
 fn api(
     respond: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
 ) -> (Scripted, Receiver<(String, Value)>) {
@@ -95,7 +95,7 @@ fn operations(calls: &Receiver<(String, Value)>) -> Vec<String> {
     calls.try_iter().map(|(operation, _)| operation).collect()
 }
 
-/// An API in which the cluster exists with these tags.
+/// Returns a scripted API in which the cluster exists with these tags.
 fn with_cluster(tags: Value) -> (Scripted, Receiver<(String, Value)>) {
     api(move |operation, _| match operation {
         "DescribeClusters" => json!({"clusters": [{"clusterArn": "arn", "status": "ACTIVE"}]}),
@@ -133,7 +133,8 @@ fn an_imported_resource_gets_the_settings_and_tags_of_its_template() {
 
 #[test]
 fn every_creation_can_be_repeated() {
-    // These have a client token, or a generated name that a second call overwrites, or create nothing.
+    // These types need no lookup: they have a client token, or a generated name that a second call overwrites, or they
+    // create nothing.
     let safe = "AWS::AutoScaling::ScalingPolicy AWS::AutoScaling::ScheduledAction AWS::CertificateManager::Certificate \
         AWS::ECS::Daemon AWS::ECS::Gateway AWS::ECS::TaskSet AWS::Route53::RecordSet AWS::Route53::RecordSetGroup";
     for spec in specs().filter(|spec| spec.create.is_some()) {

@@ -57,7 +57,8 @@ fn yaml(text: &str) -> Result<Value, String> {
     }
 }
 
-/// An unquoted scalar, by YAML 1.1. A number stays text unless it would be written the same way again.
+/// Converts an unquoted scalar by the rules of YAML 1.1. A number stays text unless it would be printed with the same
+/// spelling.
 fn plain(text: String) -> Value {
     match text.as_str() {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,

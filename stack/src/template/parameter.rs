@@ -9,9 +9,11 @@ use crate::limits::PARAMETER_BYTES;
 
 /// The type of a parameter whose value is read from Parameter Store.
 const FROM_STORE: &str = "AWS::SSM::Parameter::Value<";
-/// The compiled sizes that are tried for an `AllowedPattern`. The library tells only whether a pattern fits a size.
+/// The limits on compiled size that are tried in turn for an `AllowedPattern`. The regex library reports only whether a
+/// pattern fits a limit.
 const PATTERN_SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-/// What the patterns of one template may cost together. Each attempt costs its size, and [`TEXT_COST`] for each byte of the pattern.
+/// The total budget for compiling the patterns of one template. Each attempt costs its size limit, plus [`TEXT_COST`]
+/// for each byte of the pattern.
 const PATTERNS_COST: usize = 16 << 20;
 const TEXT_COST: usize = 64;
 
@@ -24,15 +26,12 @@ pub struct PatternBudget {
 /// The declaration of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parameter {
-    /// Its type.
     pub type_name: String,
-    /// Its default value.
     pub default: Option<String>,
-    /// Its description.
     pub description: Option<String>,
-    /// Whether it has `NoEcho`.
+    /// Whether the parameter has `NoEcho`.
     pub is_hidden: bool,
-    /// Its `AllowedValues`.
+    /// The parameter's `AllowedValues`. If empty, any value is allowed.
     pub allowed: Vec<String>,
     declaration: Value,
 }
@@ -40,11 +39,11 @@ pub struct Parameter {
 /// The value of a parameter in a stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Argument {
-    /// As it was given.
+    /// The value as the caller gave it.
     pub value: String,
-    /// What Parameter Store has under that name, for a parameter of such a type.
+    /// The value read from Parameter Store, for a parameter of type `AWS::SSM::Parameter::Value<...>`.
     pub resolved: Option<String>,
-    /// Whether it is never shown.
+    /// Whether the value is masked in responses (`NoEcho`).
     pub is_hidden: bool,
 }
 
@@ -71,7 +70,7 @@ impl Parameter {
         })
     }
 
-    /// Whether its value is the name of a parameter in Parameter Store.
+    /// Whether this parameter's value is the name of a parameter in Parameter Store.
     pub fn is_stored(&self) -> bool {
         self.type_name.starts_with(FROM_STORE)
     }
@@ -80,13 +79,14 @@ impl Parameter {
         self.type_name.contains("List")
     }
 
-    /// The result of `Ref`.
+    /// Returns the result of `Ref` on this parameter.
     pub(crate) fn value_of(&self, argument: &Argument) -> Value {
         let value = argument.resolved.as_deref().unwrap_or(&argument.value);
         if self.is_list() { value.split(',').map(str::trim).collect() } else { value.into() }
     }
 
-    /// Checks a value against the constraints. The message completes "Parameter 'NAME' ", and never has the value.
+    /// Checks a value against the parameter's constraints. The error message is meant to follow "Parameter 'NAME' ",
+    /// and never contains the value.
     pub fn check(&self, value: &str, budget: &mut PatternBudget) -> Result<(), String> {
         if value.len() > PARAMETER_BYTES {
             return Err(format!("must have at most {PARAMETER_BYTES} bytes"));
@@ -132,9 +132,11 @@ impl Parameter {
 // === impl PatternBudget ===
 
 impl PatternBudget {
-    /// Patterns are Java's. `None` for one that is too large, or has lookaround or backreferences, which can take exponential time.
+    /// Compiles an `AllowedPattern`, which has Java's syntax. Returns `None` if it is too large, or uses lookaround or
+    /// backreferences, which can take exponential time.
     fn compile(&mut self, pattern: &str, value: &str) -> Result<Option<Regex>, String> {
-        // On ASCII both modes agree, and classes such as `\w` are a thousand times smaller without Unicode.
+        // Unicode mode makes no difference on ASCII text, and classes such as `\w` are a thousand times smaller without
+        // it.
         let needs_unicode = !value.is_ascii()
             || !pattern.is_ascii()
             || [r"\p", r"\P", r"\u", r"\x"].iter().any(|it| pattern.contains(it));

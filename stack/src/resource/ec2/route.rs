@@ -125,21 +125,21 @@ fn entry(r: Step<'_>) -> Value {
     r.except("", json!({"Egress": r.or("Egress", false)}))
 }
 
-/// The route table or network ACL of the subnet, and its association with it.
+/// Returns the subnet's route table or network ACL, and the association between the two.
 async fn associated(r: Step<'_>, operation: &str, path: &str) -> Result<(Value, Value), Failure> {
     let all = r.call(operation, filters(&[("association.subnet-id", r["SubnetId"].clone())])).await?;
     let association = find(&at(&all, path)["associationSet"], "subnetId", &text(&r["SubnetId"]));
     Ok((at(&all, path).clone(), association))
 }
 
-/// The id of the subnet's association, or null.
+/// Returns the id of the subnet's route table association, or null.
 async fn route_table_association(r: Step<'_>) -> Result<Value, Failure> {
     Ok(associated(r, "DescribeRouteTables", "routeTableSet/0").await?.1["routeTableAssociationId"].clone())
 }
 
 async fn move_route_table(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     if r.old.is_some() {
-        // An interrupted attempt may have changed the id.
+        // Look up the association id again, because an interrupted attempt may have changed it.
         let request = r.only("RouteTableId", json!({"AssociationId": route_table_association(r).await?}));
         physical.id = text(&r.call("ReplaceRouteTableAssociation", request).await?["newAssociationId"]);
         physical.attributes.insert("Id".to_owned(), json!(physical.id));

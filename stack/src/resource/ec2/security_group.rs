@@ -1,6 +1,6 @@
-//! Security groups, with inline rules and rules that are resources of their own.
+//! Security groups, with inline rules and rules that are separate resources.
 //!
-//! A new group allows all outbound traffic. As on AWS, the first egress rule of a template takes that rule's place.
+//! A new group allows all outbound traffic. As on AWS, the first egress rule of a template replaces that default rule.
 
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::resource::spec::{Call, Delete, Edit, Find, Read, Set, Spec, has, name
 use crate::resource::step::{Step, or_missing};
 use crate::resource::{Physical, Progress, tag};
 
-/// The members of a rule in a template.
+/// The fields that a security group rule may have in a template.
 const MEMBERS: &str = "CidrIp CidrIpv6 Description DestinationPrefixListId DestinationSecurityGroupId FromPort \
     IpProtocol SourcePrefixListId SourceSecurityGroupId SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort";
 
@@ -90,12 +90,12 @@ pub(super) const EGRESS: Spec = Spec {
     ..INGRESS
 };
 
-/// The egress rule of a new group.
+/// Returns the default egress rule of a new security group, which allows all outbound traffic.
 pub(in crate::resource) fn anywhere() -> Value {
     json!({"IpProtocol": "-1", "CidrIp": "0.0.0.0/0"})
 }
 
-/// The request that authorises or revokes a rule of a template.
+/// Builds the request that authorises or revokes a rule from a template.
 pub(in crate::resource) fn request(group: &Value, rule: &Value) -> Value {
     let either = |one: &str, other: &str| if rule[one].is_null() { &rule[other] } else { &rule[one] };
     let peer = |member: &str, value: &Value| {
@@ -119,7 +119,7 @@ fn own_request(r: Step<'_>) -> Value {
     request(&r["GroupId"], &r.except("", Value::Null))
 }
 
-/// The request that creates a rule. Its only tag lets a repeated creation find it.
+/// Builds the request that creates a rule. Its only tag is the token, which lets a retried creation find the rule.
 fn authorization(r: Step<'_>) -> Value {
     let mark = json!({"Key": tag::TOKEN, "Value": r.token()});
     merged(
@@ -135,7 +135,7 @@ async fn find_rule(r: Step<'_>) -> Result<Value, Failure> {
 async fn create_egress(r: Step<'_>) -> Result<Value, Failure> {
     let of_group = filters(&[("group-id", r["GroupId"].clone())]);
     let rules = r.all("DescribeSecurityGroupRules", of_group, "securityGroupRuleSet").await?;
-    // A rule with a description or a tag is one that somebody added.
+    // A rule with a description or a tag was added by a user, so it is not the default egress rule.
     let is_default = |rule: &Value| {
         let is_open =
             rule["isEgress"] == true && number(&rule["ipProtocol"]) == -1 && rule["cidrIpv4"] == "0.0.0.0/0";

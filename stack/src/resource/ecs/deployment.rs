@@ -1,7 +1,7 @@
-//! Waiting for a deployment, and saying why it failed.
+//! Waits for an ECS deployment, and explains why it failed.
 //!
-//! A step follows the deployment that it started, so that a rollback by the circuit breaker fails the stack. Tasks that keep
-//! failing end the wait early. A task that is merely slow does not: only its health checks can fail it.
+//! A step follows the deployment that it started, so that a rollback by the circuit breaker fails the stack. Tasks that
+//! keep failing end the wait early. A task that is merely slow does not: only its health checks can fail it.
 
 use serde_json::{Value, json};
 
@@ -11,21 +11,21 @@ use crate::resource::spec::has;
 use crate::resource::step::{Step, or_missing};
 use crate::resource::{Progress, limits};
 
-/// The attribute with the ARN of the deployment that the last update started. It is empty if that started none, and absent if
-/// the service was not changed.
+/// The attribute with the ARN of the deployment that the last update started. It is empty if the update started no
+/// deployment, and absent if the service was not changed.
 pub(super) const AWAITED: &str = "_Deployment";
 
 /// The statuses of a deployment that has not succeeded and never will.
 const GIVEN_UP: &str =
     "STOP_REQUESTED STOPPED ROLLBACK_REQUESTED ROLLBACK_IN_PROGRESS ROLLBACK_SUCCESSFUL ROLLBACK_FAILED";
 
-/// The service with this ARN, or null.
+/// Describes the service with this ARN. Returns null if it does not exist.
 pub(super) async fn describe(r: Step<'_>, arn: &str) -> Result<Value, Failure> {
     let response = r.call("DescribeServices", json!({"cluster": cluster_of(arn), "services": [arn]})).await?;
     Ok(at(&response, "services/0").clone())
 }
 
-/// The summary of the service's newest deployment, or null.
+/// Returns the summary of the service's newest deployment, or null.
 pub(super) async fn newest(r: Step<'_>) -> Result<Value, Failure> {
     let request = json!({"cluster": cluster_of(r.id()), "service": r.id(), "maxResults": 1});
     Ok(at(&r.call("ListServiceDeployments", request).await?, "serviceDeployments/0").clone())
@@ -35,8 +35,8 @@ pub(super) fn is_running(deployment: &Value) -> bool {
     has("PENDING IN_PROGRESS", &text(&deployment["status"]))
 }
 
-/// Has ECS roll a running deployment back, which keeps the old tasks where a new deployment would replace them. Returns
-/// whether ECS has yet to begin.
+/// Requests the rollback of a running deployment, which keeps the old tasks, whereas a new deployment would replace
+/// them. Returns true while the rollback is requested but has not started.
 pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, Failure> {
     if !is_running(deployment) {
         return Ok(deployment["status"] == "ROLLBACK_REQUESTED");
@@ -45,12 +45,13 @@ pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, F
     match r.call("StopServiceDeployment", request).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.is_transient => Err(failure),
-        // It has just ended, or there is nothing to return to. An update does the same more slowly.
+        // The deployment has just ended, or has no earlier revision. Updating the service has the same effect, only
+        // more slowly.
         Err(_) => Ok(false),
     }
 }
 
-/// Whether the service has reached the state that the step asked for.
+/// Checks whether the service has reached the state that the step requested.
 pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     let Some(awaited) = r.attribute(AWAITED).as_str() else { return Ok(Progress::Done) };
     let service = describe(r, r.id()).await?;
@@ -68,11 +69,12 @@ pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     }
     match judge(r, &service, &record) {
         Ok(progress) => Ok(progress),
-        // The old settings are back. If they do not work either, the stack must not stand in the way of a fix.
+        // The rollback has restored the old settings. Succeed even if they fail too, so that the stack does not block a
+        // fix.
         Err(_) if r.context.is_rollback => Ok(Progress::Done),
         Err(verdict) => {
             let diagnosis = diagnosis(r, &service, &record).await?;
-            // ECS's reason may end with that of the task, which the diagnosis repeats.
+            // ECS's failure reason may end with the task's reason. Cut that part, because the diagnosis repeats it.
             let short = verdict.split_once(" (task ").filter(|_| !diagnosis.is_empty());
             Err(Failure::new(
                 short.map_or_else(|| verdict.clone(), |(start, _)| sentence(start)) + &diagnosis,
@@ -81,7 +83,7 @@ pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     }
 }
 
-/// Whether a task set has its tasks.
+/// Checks whether a task set is running its tasks.
 pub(super) async fn wait_for_task_set(r: Step<'_>) -> Result<Progress, Failure> {
     let sets = r.call("DescribeTaskSets", r.only("Cluster Service", json!({"taskSets": [r.id()]}))).await?;
     if at(&sets, "taskSets/0/stabilityStatus") == "STEADY_STATE" || r.context.is_rollback {
@@ -102,7 +104,7 @@ pub(super) async fn wait_for_task_set(r: Step<'_>) -> Result<Progress, Failure> 
     }
 }
 
-/// Whether a daemon's deployment has ended.
+/// Checks whether a daemon's deployment has ended.
 pub(super) async fn wait_for_daemon(r: Step<'_>) -> Result<Progress, Failure> {
     let daemon = r.call("DescribeDaemon", json!({"daemonArn": r.id()})).await?;
     let request = json!({"daemonDeploymentArns": [at(&daemon, "daemon/deploymentArn")]});
@@ -117,7 +119,7 @@ pub(super) async fn wait_for_daemon(r: Step<'_>) -> Result<Progress, Failure> {
     Ok(Progress::Done)
 }
 
-/// The progress of a service, or the sentence with which it fails. `record` is the awaited deployment, if there is one.
+/// Returns the progress of a service's deployment, or its failure message. `record` is the awaited deployment, or null.
 fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, String> {
     let primary = find(&service["deployments"], "status", "PRIMARY");
     if has(GIVEN_UP, &text(&record["status"])) {
@@ -131,7 +133,7 @@ fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, Strin
     if record["status"] == "SUCCESSFUL" || is_rolled_out {
         return Ok(Progress::Done);
     }
-    // Only while a successor is held back: a task that is running now may be the one that works.
+    // Fail only while the next attempt is in backoff: a task that is running now may still succeed.
     let attempts = number(&primary["failedAttempts"]);
     let is_failing = attempts >= limits::FAILED_ATTEMPTS && !primary["nextAttemptAt"].is_null();
     if is_failing && r.context.elapsed >= limits::CRASH_GRACE {
@@ -148,7 +150,7 @@ fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, Strin
     if !has_tasks && r.context.elapsed >= limits::NO_ROOM { Err(event) } else { Ok(Progress::Waiting(event)) }
 }
 
-/// What the deployment's first failed task reported.
+/// Returns a report on the deployment's first failed task.
 async fn diagnosis(r: Step<'_>, service: &Value, record: &Value) -> Result<String, Failure> {
     let first = &record["firstFailure"];
     if let Some(report) = report(r, cluster_of(r.id()), &first["taskArn"]).await? {
@@ -160,7 +162,7 @@ async fn diagnosis(r: Step<'_>, service: &Value, record: &Value) -> Result<Strin
     Ok(reason.map(|reason| format!(" {}{}", sentence(reason), log(&lines))).unwrap_or_default())
 }
 
-/// The stop reason of a task, and the exit code and the last output of the container that caused it.
+/// Returns a task's stop reason, with the exit code and last log lines of the container that caused the stop.
 async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String>, Failure> {
     let Some(arn) = arn.as_str() else { return Ok(None) };
     let tasks = match or_missing(r.call("DescribeTasks", json!({"cluster": cluster, "tasks": [arn]})).await) {
@@ -188,7 +190,8 @@ async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String
     Ok(Some(report + &log(&lines)))
 }
 
-/// How likely a container is to have stopped its task. The others end with 0, or with the code of SIGKILL or SIGTERM.
+/// Returns a sort key for how likely a container is to have stopped its task. The other containers exit with 0, or with
+/// the code of SIGKILL or SIGTERM.
 fn blame(container: &Value) -> (bool, bool, bool, bool) {
     let has_failed = container["exitCode"].as_i64().is_some_and(|code| ![0, 137, 143].contains(&code));
     let is_unhealthy = container["healthStatus"] == "UNHEALTHY";
@@ -197,7 +200,7 @@ fn blame(container: &Value) -> (bool, bool, bool, bool) {
 
 fn log(lines: &[String]) -> String {
     let last = lines.iter().skip(lines.len().saturating_sub(limits::LOG_LINES as usize));
-    // An event is shown in a terminal and sent as XML.
+    // Remove control characters, because stack events are shown in terminals and sent as XML.
     let shown =
         |line: &String| line.chars().filter(|it| !it.is_control()).take(limits::LOG_LINE_CHARS).collect();
     let last: Vec<String> = last.map(shown).collect();
@@ -208,7 +211,7 @@ fn sentence(text: &str) -> String {
     format!("{}.", text.trim_end().trim_end_matches(['.', ':']))
 }
 
-/// The cluster in `arn:...:service/CLUSTER/NAME`.
+/// Returns the cluster name in `arn:...:service/CLUSTER/NAME`.
 fn cluster_of(arn: &str) -> &str {
     arn.split('/').nth(1).unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! Services. An update sends only what the template changed, so it neither resets a scaled count nor upsets CodeDeploy.
+//! ECS services. An update sends only what the template changed, so it neither resets a scaled task count nor
+//! interferes with CodeDeploy.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use crate::resource::spec::{Call, Delete, Find, Read, Spec, named};
 use crate::resource::step::{Step, or_missing};
 use crate::resource::{Physical, Progress};
 
-/// The attribute with the count in the template, which differs from the service's after it was scaled.
+/// The attribute with the template's desired count, which differs from the service's count after scaling.
 const TEMPLATE_COUNT: &str = "_DesiredCount";
 
 /// The properties whose change starts a deployment.
@@ -46,7 +47,7 @@ pub(super) const SERVICE: Spec = Spec {
     immutable: "Cluster DeploymentController LaunchType SchedulingStrategy",
     no_effect: "Role",
     survives: |property, old, new| match property {
-        // A capacity provider strategy takes its place.
+        // Removing `LaunchType` needs no replacement: a capacity provider strategy takes over.
         "LaunchType" => new.is_null(),
         "SchedulingStrategy" => [old, new].iter().all(|it| it.is_null() || *it == "REPLICA"),
         "DeploymentController" => [old, new].iter().all(|it| it["Type"].is_null() || it["Type"] == "ECS"),
@@ -121,7 +122,8 @@ const UPDATE_EXPRESS: Call = Call("UpdateExpressGatewayService", |r| {
     r.except("Cluster InfrastructureRoleArn ServiceName Tags", json!({"serviceArn": r.id()}))
 });
 
-/// A replacement starts with as many tasks as the old service has now, unless the template changes the count.
+/// Creates the service. A replacement starts with the old service's current task count, unless the template changes the
+/// count.
 async fn create(r: Step<'_>) -> Result<Value, Failure> {
     let mut request = CREATE.1(r);
     let is_unchanged = |old: &&Physical| {
@@ -138,7 +140,8 @@ async fn create(r: Step<'_>) -> Result<Value, Failure> {
     Ok(at(&r.call(CREATE.0, request).await?, "service").clone())
 }
 
-/// Updates the service, and records which deployment the step waits for. `deployed` are the properties that start one.
+/// Updates the service, and records which deployment the step waits for. `deployed` lists the properties whose change
+/// starts a deployment.
 async fn deploy(
     r: Step<'_>,
     physical: &mut Physical,
@@ -167,7 +170,8 @@ async fn deploy(
     Ok(Progress::Done)
 }
 
-/// UpdateService leaves absent members as they are, so those that the template no longer has get their defaults.
+/// Builds the deployment configuration. `UpdateService` leaves absent fields unchanged, so fields removed from the
+/// template are sent with their defaults.
 fn deployment_configuration(r: Step<'_>) -> Value {
     let is_daemon = r["SchedulingStrategy"] == "DAEMON";
     let defaults = json!({

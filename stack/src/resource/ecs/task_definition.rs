@@ -1,7 +1,7 @@
-//! Task definitions. Every change but that of tags registers a revision.
+//! Task definitions. Every change, except to tags, registers a new revision.
 //!
-//! Unlike on AWS, a replaced revision stays active, so that a service can still be rolled back to it. It is marked, and
-//! deregistered when enough newer ones have been replaced or when the resource is deleted.
+//! Unlike on AWS, a replaced revision stays active, so that a service can still be rolled back to it. It is tagged as
+//! replaced, and deregistered when enough newer revisions have been replaced or when the resource is deleted.
 
 use serde_json::{Value, json};
 
@@ -53,7 +53,7 @@ pub(super) const DAEMON_TASK_DEFINITION: Spec = Spec {
     ..ECS
 };
 
-/// The ARNs of the family's newest active revisions, newest first.
+/// Returns the ARNs of the family's newest active revisions, newest first.
 async fn revisions(r: Step<'_>) -> Result<Vec<Value>, Failure> {
     let request = json!({"familyPrefix": r.name(), "sort": "DESC", "maxResults": limits::SEARCHED_REVISIONS});
     Ok(list(at(&r.call("ListTaskDefinitions", request).await?, "taskDefinitionArns")).to_vec())
@@ -80,13 +80,14 @@ async fn find_of_daemon(r: Step<'_>) -> Result<Value, Failure> {
 
 async fn delete(r: Step<'_>) -> Result<Progress, Failure> {
     let mut doomed = vec![json!(r.id())];
-    // What a rollback deletes has failed, and its predecessors are in use again.
+    // A rollback deregisters only the failed revision, because the earlier revisions are in use again.
     if !r.context.is_rollback {
         let (mut replaced, mut has_successor) = (Vec::new(), false);
         for arn in revisions(r).await?.into_iter().filter(|arn| arn != r.id()) {
             let tags = tags_of(r, &arn).await?;
             let has = |key: &str, value: &str| tags.get(key).is_some_and(|found| found == value);
-            // A pipeline may have copied the tags of a revision to one of its own.
+            // Only this resource's revisions count. The checks below allow for a pipeline that copied their tags to a
+            // revision of its own.
             if !has(tag::STACK, r.context.stack_name) || !has(tag::LOGICAL_ID, r.context.logical_id) {
                 continue;
             }
@@ -98,7 +99,7 @@ async fn delete(r: Step<'_>) -> Result<Progress, Failure> {
         }
         if has_successor {
             let mark = json!({"resourceArn": r.id(), "tags": [{"key": REPLACED, "value": r.id()}]});
-            // A revision with too many tags, or a principal that may not tag, gets AWS's behaviour.
+            // If tagging fails (too many tags, or no permission), the revision is deregistered, as on AWS.
             match r.call("TagResource", mark).await {
                 Ok(_) => doomed.clear(),
                 Err(failure) if failure.is_transient => return Err(failure),

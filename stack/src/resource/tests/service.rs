@@ -1,4 +1,5 @@
-//! Services and task definitions: what an update sends, when a wait ends, and which revisions stay.
+//! Tests of ECS services and task definitions in stacks: what an update sends, when a wait ends, and which revisions
+//! stay active.
 
 use super::*;
 
@@ -8,7 +9,7 @@ fn physical(attributes: Value) -> Physical {
     Physical { id: ARN.to_owned(), attributes: serde_json::from_value(attributes).unwrap() }
 }
 
-/// The result of a poll after this many seconds, for a service with this primary deployment.
+/// Returns the result of a poll after this many seconds, for a service with this primary deployment.
 fn poll(seconds: u64, status: &'static str, primary: Value, container: Value) -> Result<Progress, Failure> {
     let primary = json::merged(json!({"status": "PRIMARY", "rolloutState": "IN_PROGRESS"}), &primary);
     let (api, _calls) = api(move |operation, _| match operation {
@@ -85,7 +86,8 @@ fn a_replacement_takes_over_the_scaled_count_unless_the_template_changes_it() {
 
 #[test]
 fn replaced_revisions_stay_active_until_their_resource_is_deleted() {
-    // Revisions 1 to 5 were replaced, 6 is being deleted, 7 is its successor, and a pipeline made 8 from a copy of 6.
+    // Revisions 1 to 5 were replaced, 6 is being deleted, 7 is its successor, and a pipeline registered 8 from a copy
+    // of 6.
     let deregistered = |active: &'static [u32], is_rollback| {
         let (api, calls) = api(move |operation, input| {
             if operation == "ListTaskDefinitions" {
