@@ -1,4 +1,4 @@
-//! Terraform. The name of the module makes its long test start first.
+//! Tests with Terraform. The `a_` prefix of the module makes its long test start first.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use berth_tests::harness::{binary, require_aws_clients, require_aws_provider, re
 
 use super::clients::Clients;
 
-/// The provider sleeps for minutes in all, and each of its starts needs seconds of CPU time.
+/// The deadline is long because the AWS provider sleeps for minutes in total, and needs seconds of CPU time each time
+/// it starts.
 const DEADLINE: Duration = Duration::from_secs(900);
 
 #[tokio::test(flavor = "multi_thread")]

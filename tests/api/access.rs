@@ -7,7 +7,7 @@ use prost_reflect::DescriptorPool;
 
 use crate::clients::Clients;
 
-/// Clients that can also run `berth`.
+/// Returns test clients whose environment also lets them run `berth`.
 fn clients(python: &std::path::Path, fleet: &Fleet) -> Clients {
     let berth = fleet.berth_command(&[]).expect("the harness sets it");
     let variable = |name: &str| {
@@ -51,7 +51,7 @@ async fn two_teams_share_a_cluster() {
         return;
     };
     let Some(plugin) = require_session_plugin() else { return };
-    // Its tasks call the task endpoint, for whose port the agents of one host compete.
+    // Use a separate host: the tasks call the task endpoint, and agents on one host would compete for its port.
     let fleet =
         Fleet::builder().controllers(1).agents(1).on_hosts().controller_flag("--task-healthy-after 1s");
     let mut fleet = fleet.start().await;

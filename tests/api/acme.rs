@@ -1,4 +1,5 @@
-//! ACME servers that are silent, limit requests, require external account binding or ask for an early renewal.
+//! Tests with ACME servers that do not respond, limit requests, require external account binding or request an early
+//! renewal.
 
 use berth_process::tls;
 use berth_tests::harness::daemon::Place;

@@ -1,4 +1,4 @@
-//! Running the programs of `clients/`.
+//! Runs the Python test scripts in `clients/`.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use berth_tests::harness::fleet::Fleet;
 use tokio::process::Command;
 
-/// Long enough for the slowest of them on two busy cores.
+/// The default deadline of a script, which is long enough for the slowest script on two busy cores.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// The clients of one fleet.
+/// A runner for the scripts in `clients/`, with the environment that points AWS clients at one test fleet.
 pub(crate) struct Clients {
     python: PathBuf,
     environment: Vec<(&'static str, String)>,
@@ -19,7 +19,7 @@ pub(crate) struct Clients {
 // === impl Clients ===
 
 impl Clients {
-    /// Clients with the administrator's key.
+    /// Creates a runner that uses the administrator's access key.
     pub(crate) fn new(python: &Path, fleet: &Fleet) -> Self {
         let key = fleet.admin_key();
         let environment = vec![
@@ -27,7 +27,7 @@ impl Clients {
             ("AWS_ACCESS_KEY_ID", key.access_key_id.clone()),
             ("AWS_SECRET_ACCESS_KEY", key.secret_access_key.clone()),
             ("AWS_DEFAULT_REGION", "us-east-1".to_owned()),
-            // Nothing of the machine's own may have a say.
+            // Ignore this machine's own AWS configuration and credentials.
             ("AWS_CONFIG_FILE", "/nonexistent".to_owned()),
             ("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent".to_owned()),
             ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
@@ -37,13 +37,13 @@ impl Clients {
         Self { python: python.to_owned(), environment }
     }
 
-    /// The same with one more variable in their environment.
+    /// Adds a variable to the scripts' environment.
     pub(crate) fn with(mut self, name: &'static str, value: &str) -> Self {
         self.environment.push((name, value.to_owned()));
         self
     }
 
-    /// The same for an endpoint with TLS.
+    /// Like [`Self::new`], for an endpoint with TLS.
     pub(crate) fn over_tls(python: &Path, fleet: &Fleet) -> Self {
         let mut clients = Self::new(python, fleet);
         clients.environment.retain(|(name, _)| *name != "AWS_ENDPOINT_URL");
@@ -54,12 +54,12 @@ impl Clients {
         clients
     }
 
-    /// Runs a program to its end, which has to be a good one.
+    /// Runs a script, and asserts that it exits with 0.
     pub(crate) async fn run(&self, program: &str) {
         self.run_within(program, DEADLINE).await;
     }
 
-    /// The same with another deadline.
+    /// Like [`Self::run`], with a custom deadline.
     pub(crate) async fn run_within(&self, program: &str, deadline: Duration) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients");
         let command = Command::new(&self.python)

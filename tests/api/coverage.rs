@@ -1,11 +1,11 @@
-//! That every operation of the schema has a golden reply and a golden refusal.
+//! Checks that every ECS operation has golden files for a successful response and for an error.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use prost_reflect::DescriptorPool;
 
-/// Operations that never have anything to answer yet: see their handlers.
+/// Operations that cannot succeed yet, and so have no golden response. Their handlers explain why.
 const NEVER_ANSWERED: [&str; 2] = ["SubmitAttachmentStateChanges", "UpdateContainerAgent"];
 
 fn golden(suffix: &str) -> BTreeSet<String> {

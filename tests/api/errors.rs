@@ -1,5 +1,5 @@
-//! Errors: each that the API model knows of an operation is provoked and held as golden, or is in a table of those that
-//! cannot happen.
+//! Checks that every error that AWS's API model lists for an operation is either provoked and compared with a golden
+//! file, or listed as impossible.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ const OWN: [&str; 12] = [
     "volume",
 ];
 
-/// The AWS operations of the schema, as `PACKAGE.OPERATION`, and their requests.
+/// Returns the AWS operations of the schema, as `PACKAGE.OPERATION`, with their request types.
 fn served() -> Vec<(String, MessageDescriptor)> {
     let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("encoded at build time");
     let mut served = Vec::new();

@@ -1,9 +1,10 @@
-//! The API as AWS serves it, called by the clients that people have: boto3 and the AWS CLI, unmodified.
+//! Tests of the AWS-compatible API with unmodified boto3 and AWS CLI clients.
 //!
-//! What is asked of each client is in `clients/`, as a program of the client's own language that ends well or says what
-//! is wrong. Agents are simulated: what runs inside a container is for the end-to-end tests.
+//! The checks are scripts in `clients/`, written in the client's own language, that exit with 0 or print what is wrong.
+//! Agents are simulated: behaviour inside containers is covered by the end-to-end tests.
 //!
-//! Tests begin in the order of their names. Those that wait long have early ones, so that nobody waits for them at the end.
+//! Tests start in the order of their names. Slow tests have names that sort early, so that they do not delay the end of
+//! the run.
 #![forbid(unsafe_code)]
 
 mod a_terraform;
@@ -42,12 +43,12 @@ use berth_tests::harness::{
 
 use clients::Clients;
 
-/// One controller and its agents, without containers.
+/// Starts one controller and simulated agents, which run no containers.
 async fn fleet() -> Fleet {
     Fleet::builder().controllers(1).simulated().controller_flag("--task-healthy-after 1s").start().await
 }
 
-/// Runs one program of `clients/` against a fleet of its own.
+/// Runs one script of `clients/` against a new fleet.
 async fn run(program: &str) {
     let Some(python) = require_aws_clients() else { return };
     let fleet = fleet().await;
@@ -55,7 +56,7 @@ async fn run(program: &str) {
     fleet.finish().await;
 }
 
-/// The same with containers.
+/// Runs one script of `clients/` against a new fleet whose agent runs real containers.
 async fn run_with_containers(program: &str) {
     let Some(python) = require_aws_clients() else { return };
     if !require_docker() {
@@ -86,7 +87,7 @@ async fn boto3_keeps_secrets_that_only_containers_see() {
     let mut fleet = Fleet::builder().controllers(1).agents(1).start().await;
     Clients::new(&python, &fleet).run("parameters.py").await;
     assert_eq!(fleet.files_with("s3cret"), Vec::<std::path::PathBuf>::new(), "a value in the clear");
-    // A controller that comes back opens what it finds on its disk.
+    // A restarted controller can decrypt the secrets on its disk.
     fleet.kill(Member::Controller(0));
     fleet.start(Member::Controller(0)).await;
     until("the value is there", Duration::from_secs(60), async || {
@@ -105,7 +106,7 @@ async fn definitions_as_people_write_them_run_and_stop() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
-    // On a host of its own: the definitions ask for ports of the host, and some for addresses.
+    // Use a separate host: the task definitions need host ports, and some need their own IP addresses.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     Clients::new(&python, &fleet).run_within("corpus.py", Duration::from_secs(600)).await;
     fleet.finish().await;
@@ -243,13 +244,13 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
         .arg(pebble)
         .args(["-config", &write("settings", &settings.to_string())])
         .args(["-dnsserver", &format!("127.0.0.1:{names}")])
-        // Quicker than a real one, and as strict.
+        // Skip Pebble's artificial delays. Validation stays as strict as that of a real ACME server.
         .env("PEBBLE_VA_NOSLEEP", "1")
         .stderr(log.try_clone().expect("the same"))
         .stdout(log)
         .spawn()
         .expect("it starts");
-    // It generates keys first, and an order that fails is retried only after a minute.
+    // Wait for Pebble, which generates keys before it listens: a failed order is retried only after a minute.
     until("Pebble listens", Duration::from_secs(60), async || {
         Ok(std::net::TcpStream::connect(format!("127.0.0.1:{directory}")).map(drop)?)
     })
@@ -276,7 +277,7 @@ async fn logs_are_kept_and_read_as_clients_of_cloudwatch_do() {
 #[tokio::test(flavor = "multi_thread")]
 async fn boto3_acts_for_a_task_in_its_own_cluster() {
     let Some(python) = require_aws_clients().filter(|_| require_hosts()) else { return };
-    // Its task calls the task endpoint, for whose port the agents of one host compete.
+    // Use a separate host: the task calls the task endpoint, and agents on one host would compete for its port.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     Clients::new(&python, &fleet).with("TASK_HOST", &fleet.address(Member::Agent(0))).run("inside.py").await;
     fleet.finish().await;

@@ -1,4 +1,4 @@
-//! Regions: what is made in one is not seen in another, whoever asks and in whichever way.
+//! Tests that a resource created in one region is not visible in another, through any client or protocol.
 
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_aws_clients;
@@ -15,14 +15,14 @@ async fn regions_do_not_see_one_another() {
     let mut fleet = builder.spare_agent_flag("--region eu-west-1").start().await;
     let clients = Clients::new(&python, &fleet);
     clients.run("regions.py").await;
-    // Its cluster is there now, in its region alone.
+    // Start the spare agent now that its cluster exists, in its region only.
     fleet.start(Member::Agent(1)).await;
     clients.run("regions_life.py").await;
     command_line(&fleet).await;
     fleet.finish().await;
 }
 
-/// The other wire says the same.
+/// Checks that the `berth` CLI, which uses gRPC, sees the same regions as the AWS clients.
 async fn command_line(fleet: &Fleet) {
     let names = async |arguments: &[&str]| {
         let told = fleet.berth(&[&["cluster", "list", "--output", "name"], arguments].concat()).await;
@@ -37,7 +37,7 @@ async fn command_line(fleet: &Fleet) {
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(!refused.status.success() && said.contains(expected), "{region}: {said}");
     }
-    // Keys are the deployment's.
+    // Access keys belong to the installation, not to a region.
     let keys = async |arguments: &[&str]| {
         fleet.berth(&[&["key", "list", "--output", "name"], arguments].concat()).await.expect("listed")
     };

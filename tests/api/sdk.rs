@@ -1,5 +1,5 @@
-//! The API through `aws-sdk-ecs`, whose parsers are stricter than those of boto3: what is not of the type that the model
-//! says is an error, and so is a modelled error that it cannot tell.
+//! Tests the API with `aws-sdk-ecs`, whose parsers are stricter than boto3's: it fails on a value whose type differs
+//! from the API model, and on a modelled error that it cannot identify.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use client::client;
 mod client;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What a waiter may take that finds at its first look what it waits for.
+/// The timeout for an SDK waiter whose condition already holds at its first poll.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
-/// Registers the next revision of a family; its ARN.
+/// Registers the next revision of a task definition family, and returns its ARN.
 async fn register(ecs: &Client, family: &str) -> String {
     let port = PortMapping::builder().container_port(8080).protocol(TransportProtocol::Tcp).build();
     let container = ContainerDefinition::builder()
@@ -36,7 +36,7 @@ async fn register(ecs: &Client, family: &str) -> String {
     reply.task_definition.and_then(|made| made.task_definition_arn).expect("an ARN")
 }
 
-/// Waits until the service has so many tasks and one deployment.
+/// Waits until the service has `count` running tasks and one deployment.
 async fn steady(ecs: &Client, count: i32) {
     until("the service is steady", DEADLINE, async || {
         let reply = ecs.describe_services().services("web").send().await?;
@@ -174,7 +174,7 @@ async fn the_sdk_for_rust_tells_one_error_from_another() {
     register(&ecs, "web").await;
     let fargate = ecs.run_task().task_definition("web").platform_version("LATEST").send().await.unwrap_err();
     assert!(fargate.into_service_error().is_invalid_parameter_exception());
-    // What concerns one of several things is no error of the call.
+    // A missing item in a batch is reported in `failures`, and does not fail the call.
     let some = ecs.describe_services().services("nobody").send().await.unwrap();
     assert_eq!(some.failures()[0].reason(), Some("MISSING"));
     assert!(some.services().is_empty());

@@ -1,4 +1,4 @@
-//! How fast the API answers, over both wires, with ten thousand tasks in the state.
+//! Measures the API's throughput and latency, over gRPC and AWS JSON, with 10,000 tasks in the state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,16 @@ mod signed;
 use signed::Connection;
 
 const TASKS: usize = 10_000;
-/// As many as one service may have.
+/// The maximum number of tasks in one service.
 const TASKS_A_SERVICE: usize = 5_000;
 const INSTANCES: usize = 1_000;
 const CALLERS: usize = 32;
 const CALLS_A_CALLER: usize = 300;
-/// RunTask is a write: each waits for a disk.
+/// Each caller makes fewer `RunTask` calls than reads, because every write waits for a disk sync.
 const RUNS_A_CALLER: usize = 20;
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// One caller's next call.
+/// A function that makes one API call for a benchmark caller.
 type Call = Box<dyn FnMut() -> BoxFuture<'static, Result<()>> + Send>;
 
 pub(crate) async fn measure() {
@@ -114,7 +114,7 @@ async fn aws(fleet: &Fleet, arn: &str) {
     }
 }
 
-/// Lets every caller make its calls one after the other, and reports the rate of all and the slowest hundredth.
+/// Runs concurrent callers that each make `count` calls in sequence, and reports the total rate and the p99 latency.
 async fn run(what: &str, count: usize, mut caller: impl FnMut() -> Call) {
     let began = Instant::now();
     let callers = (0..CALLERS).map(|_| {

@@ -1,4 +1,4 @@
-//! How soon a task that fits nowhere makes the leader call a driver's `create`.
+//! Measures how soon a task that fits on no host makes the leader call a machine driver's `create`.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! Whether requests fail while a service is deployed over and over: one task, and six.
+//! Measures whether requests fail while a service is deployed repeatedly, with one task and with six.
 
 use anyhow::Result;
 use berth_tests::harness::client::Client;

@@ -1,4 +1,5 @@
-//! Whether 1,000 rules and 1,000 events a second slow placement down. Each event matches one rule and is logged.
+//! Measures whether 1,000 rules and 1,000 events a second slow placement down. Each event matches one rule and is
+//! logged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -81,7 +82,7 @@ async fn place(fleet: &Fleet, label: &str) {
     }
 }
 
-/// Each rule could also match task events, so all of those are recorded and matched too.
+/// Creates the event rules. Each could also match task events, so all task events are recorded and matched too.
 async fn create_rules(mut api: Api) -> Result<()> {
     let group = CreateLogGroupRequest { log_group_name: Some("events".into()), ..Default::default() };
     api.logs.create_log_group(group).await?;
@@ -102,7 +103,7 @@ async fn create_rules(mut api: Api) -> Result<()> {
     Ok(())
 }
 
-/// Sends at a fixed rate, however long the responses take. Returns how many events were accepted.
+/// Sends events at a fixed rate, however long the responses take. Returns how many events were accepted.
 async fn send(api: &Api, is_placed: &AtomicBool) -> usize {
     let (began, mut ticks, mut calls) = (Instant::now(), tokio::time::interval(INTERVAL), JoinSet::new());
     let mut numbers = (0..RULES).cycle();

@@ -1,4 +1,4 @@
-//! How long nothing can be written after the leader was killed.
+//! Measures how long writes are unavailable after the leader is killed.
 
 use std::time::Duration;
 

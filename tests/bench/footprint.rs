@@ -1,4 +1,4 @@
-//! What an idle cluster of three costs in memory, and what running tasks add to a leader.
+//! Measures the memory of an idle installation with three controllers, and how much running tasks add to the leader.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use berth_tests::harness::wait::until;
 
 use super::report;
 
-/// As many as one service may have.
+/// The maximum number of tasks in one service.
 const TASKS_A_SERVICE: usize = 5_000;
 const SERVICES: usize = 8;
 const INSTANCES: usize = 1_000;
@@ -25,8 +25,9 @@ pub(crate) async fn measure() {
     tasks().await;
 }
 
-/// A leader's memory with one service after the other. What it keeps of the log and what it caches is bounded, and full
-/// after the first ones. What the last ones add is too little beside what the allocator keeps to be a figure for each task.
+/// Reports the leader's memory as services are added one by one. Its retained log and caches are bounded, and full
+/// after the first services. Later services add too little, compared with what the allocator retains, to give a value
+/// per task.
 async fn tasks() {
     let builder = Fleet::builder().controllers(1).agents(1).simulated();
     let fleet = builder.agent_flag(&format!("--sim-count {INSTANCES}")).start().await;

@@ -1,4 +1,5 @@
-//! How fast a task of Fargate starts at each level of isolation, beside a `docker run` on the same engine.
+//! Measures how fast a Fargate task starts at each isolation level, compared with `docker run` on the same Docker
+//! daemon.
 
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::fleet::{Builder, Fleet};

@@ -1,4 +1,4 @@
-//! How fast real containers start under a service, beside a bare loop on the same engine.
+//! Measures how fast a service starts real containers, compared with a loop of `docker run` on the same Docker daemon.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::{rate, report};
 
 const CONTAINERS: usize = 60;
-/// As many at a time as the loop profits from.
+/// The concurrency of the `docker run` loop. A higher value does not make it faster.
 const AT_ONCE: usize = 6;
-/// Containers that are started one by one, unless `BUDGET` ends first.
+/// The number of containers that are started one by one, unless `BUDGET` runs out first.
 const ROUNDS: usize = 100;
 const BUDGET: Duration = Duration::from_secs(30);
 const LABEL: &str = "berth.bench=1";
 
-/// The parts of a task's launch, in the order of [`Launch::parts_ms`].
+/// The phases of a task's launch, in the order of [`Launch::parts_ms`].
 const PARTS: [&str; 4] =
     ["until the agent begins", "finding the image", "creating and starting", "until the client sees it"];
 
-/// How long a task took to run.
+/// How long a task took to reach RUNNING, in total and by phase.
 struct Launch {
     total: Duration,
     parts_ms: [i64; 4],
@@ -37,8 +37,8 @@ pub(crate) async fn measure() {
     one_by_one().await;
 }
 
-/// From the call to a running container whose image is on the host: `docker run`, and a RunTask that is polled until it
-/// is RUNNING. They take turns, so that both see the same load.
+/// Measures the time to start one container whose image is on the host: with `docker run`, and with a `RunTask` that is
+/// polled until RUNNING. The two alternate, so that both see the same load.
 pub(crate) async fn one_by_one() {
     let fleet = Fleet::builder().agents(1).start().await;
     fleet.register("one", "1", &[]).await.expect("register a task definition");
@@ -68,7 +68,7 @@ pub(crate) async fn one_by_one() {
     }
 }
 
-/// How long one task takes to run. It is stopped then.
+/// Runs a task and stops it again. Returns how long it took to reach RUNNING.
 pub(super) async fn run_task(fleet: &Fleet, request: ecs::RunTaskRequest) -> Duration {
     launch(fleet, request).await.total
 }

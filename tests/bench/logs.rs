@@ -1,4 +1,5 @@
-//! How fast a container can write whose log goes to the archive, beside one whose log only Docker keeps.
+//! Measures how fast a container can write logs with the `awslogs` driver, compared with Docker's local `json-file`
+//! driver.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub(crate) async fn measure() {
         ("awslogs-region", "us-east-1"),
         ("awslogs-create-group", "true"),
         ("awslogs-stream-prefix", "s"),
-        // Nothing is dropped, or less would be measured.
+        // Blocking mode drops no lines, so all of them are measured.
         ("mode", "blocking"),
     ];
     let (writing, arriving) = write(&fleet, "archived", LogDriver::Awslogs, &options).await;
@@ -32,7 +33,8 @@ pub(crate) async fn measure() {
     fleet.finish().await;
 }
 
-/// How long a container took to write its lines, and until the last of them could be read.
+/// Runs a container that prints `LINES` lines. Returns how long it took to write them, and how long until the last line
+/// could be read.
 async fn write(
     fleet: &Fleet,
     family: &str,

@@ -1,7 +1,7 @@
-//! `make bench`: the figures that Berth is built for, measured on this machine.
+//! `make bench`: measures Berth's performance goals on this machine.
 //!
-//! It prints and judges nothing: figures depend on the machine, so what they are compared with is measured in the same
-//! run where that can be. `berth-bench NAME…` runs a part.
+//! It prints results and asserts nothing. Results depend on the machine, so baselines are measured in the same run
+//! where possible. `berth-bench NAME…` runs only the named benchmarks.
 #![forbid(unsafe_code)]
 
 mod api;

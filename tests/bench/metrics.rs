@@ -1,4 +1,5 @@
-//! What it costs a controller to know what 10,000 tasks use: their samples every five seconds, and their metrics every minute.
+//! Measures what the resource usage of 10,000 tasks costs a controller: their samples every five seconds, and their
+//! metrics every minute.
 
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use super::proxy::cpu_ns;
 use super::report;
 
 const INSTANCES: usize = 1_000;
-/// As many as one service may have.
+/// The maximum number of tasks in one service.
 const TASKS_A_SERVICE: i32 = 5_000;
 const SERVICES: i32 = 2;
 const DEADLINE: Duration = Duration::from_secs(300);
-/// Several minutes end in it.
+/// The duration of the measurement, which covers at least two per-minute aggregations.
 const LOOK: Duration = Duration::from_secs(130);
 
 pub(crate) async fn measure() {
@@ -26,7 +27,8 @@ pub(crate) async fn measure() {
     }
 }
 
-/// What a controller uses of a core, in percent, and of memory.
+/// Runs the tasks with this simulated image. Returns the controller's CPU usage in percent of a core, and its memory in
+/// KiB.
 async fn with(image: &str) -> Result<(f64, u64)> {
     let builder = Fleet::builder().controllers(1).agents(1).simulated();
     let fleet = builder.agent_flag(&format!("--sim-full --sim-count {INSTANCES}")).start().await;

@@ -1,5 +1,5 @@
-//! What a name costs: answers a second for one client of musl, beside dnsmasq on the same host, and a call by name over the proxy beside one to
-//! the address of the task.
+//! Measures service discovery: DNS lookups per second for one musl client, compared with dnsmasq on the same host, and
+//! a call by name through the proxy, compared with a direct call to the task's address.
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -43,7 +43,7 @@ pub(crate) async fn measure() {
         Ok(seen) => report("names: dnsmasq", &of(seen)),
         Err(error) => report("names: dnsmasq", &format!("{error:#}")),
     }
-    // In turn, so that both have the same machine.
+    // Alternate the two kinds of call, so that both see the same machine load.
     let (mut direct, mut named) = (Vec::new(), Vec::new());
     for _ in 0..5 {
         direct.push(call(&fleet, &from, &client, &address));
@@ -61,14 +61,14 @@ fn of(seen: Asked) -> String {
     rate(usize::try_from(seen.times).unwrap_or(0), Duration::from_micros(seen.total_us))
 }
 
-/// Microseconds for a call.
+/// Returns the mean duration of a call to `name`, in microseconds.
 fn call(fleet: &Fleet, from: &Task, client: &Path, name: &str) -> u64 {
     let seen = fleet.fetch(from, client, name, CALLS).expect("asked");
     assert_eq!(seen.failures, 0, "{seen:?}");
     seen.total_us / seen.times
 }
 
-/// The same client in a container that asks dnsmasq, on the same host.
+/// Runs the lookups against dnsmasq as a baseline, with the same client in a container on the same host.
 fn beside(fleet: &Fleet, client: &Path) -> Result<Asked> {
     let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
     let program = output(Command::new(fetch).args(["dnsmasq-base", "dnsmasq"]))?;

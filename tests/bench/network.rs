@@ -1,5 +1,5 @@
-//! What tasks with addresses of their own get of the network: between two tasks on two hosts, over a plain route, over the
-//! overlay and through a tunnel, beside the two hosts themselves.
+//! Measures network throughput and latency between two `awsvpc` tasks on two hosts: over a plain route, over the
+//! overlay and through an encrypted tunnel, compared with the two hosts themselves.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::report;
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// Answers one connection: takes what comes for two seconds, then answers each byte with one.
+/// A Python server for one connection: it discards a bulk transfer of two seconds, and then echoes single bytes.
 const SERVE: &str = "
 import socket
 server = socket.create_server(('0.0.0.0', 9999))
@@ -25,7 +25,7 @@ connection.sendall(b'!')
 while byte := connection.recv(1):
     connection.sendall(byte)
 ";
-/// Prints megabytes a second and microseconds for a round trip.
+/// A Python client that prints the throughput in MB/s and the round-trip time in microseconds.
 const MEASURE: &str = "
 import socket, sys, time
 for _ in range(100):
@@ -87,7 +87,7 @@ async fn task(fleet: &Fleet, agent: usize) -> (Task, String) {
     until("the task runs", SOON, async || fleet.addressed(&arn).await).await
 }
 
-/// What the client printed.
+/// Runs the server and client scripts, and returns the client's output.
 fn between(
     address: &str,
     server: impl Fn(&[&str]) -> Result<String> + Sync,

@@ -1,8 +1,8 @@
-//! Berth beside Nomad and Docker Swarm: launch, rolling update, host loss, leader loss and memory.
+//! Compares Berth with Nomad and Docker Swarm: launch, rolling update, host loss, leader loss and memory.
 //!
-//! Each system in turn gets three new hosts, and each host runs a member of the control plane and a worker. All keep their
-//! default timeouts and run the same image on Docker's bridge network, with one dynamic host port and 32 MiB. One piece of
-//! code measures them all.
+//! Each system in turn gets three new hosts, and each host runs a member of the control plane and a worker. All keep
+//! their default timeouts and run the same image on Docker's bridge network, with one dynamic host port and 32 MiB. One
+//! piece of code measures them all.
 //!
 //! | | Rolling update | An old container stops |
 //! |---|---|---|
@@ -48,14 +48,15 @@ struct Service<'a> {
     image: &'a str,
 }
 
-/// An orchestrator on the hosts of a [`Site`]. `host` is the one whose API gets the request.
+/// An orchestrator that runs on the hosts of a [`Site`]. In its methods, `host` selects the host whose API gets the
+/// request.
 trait System: Sized {
     const NAME: &'static str;
 
-    /// Starts it on all hosts. It may not have a leader yet.
+    /// Starts the orchestrator on all hosts. It may not have a leader yet when this returns.
     async fn start(site: &Site) -> Result<Self>;
 
-    /// The leader's host. Fails unless every host is a voter and a worker that takes tasks.
+    /// Returns the leader's host. Fails unless every host is a voter and a worker that accepts tasks.
     async fn leader(&self) -> Result<usize>;
 
     async fn create(&self, host: usize, service: Service<'_>) -> Result<()>;

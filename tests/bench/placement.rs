@@ -1,4 +1,4 @@
-//! How fast tasks are placed and committed, on instances that only pretend.
+//! Measures how fast tasks are placed and committed, on simulated instances.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{rate, report};
 
 const INSTANCES: usize = 5_000;
-/// As many as one service may have.
+/// The maximum number of tasks in one service.
 const TASKS: usize = 5_000;
 const DEADLINE: Duration = Duration::from_secs(300);
 

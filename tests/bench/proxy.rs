@@ -1,10 +1,10 @@
-//! The proxy beside HAProxy and nginx: CPU time and p99 latency per request, and memory per idle connection.
+//! Compares Berth's proxy with HAProxy and nginx: CPU time and p99 latency per request, and memory per idle connection.
 //!
-//! Each proxy has one thread for clients on the first core. h2load and the targets share the second. The proxies take turns in every round, and
-//! the figures are medians of the rounds.
+//! Each proxy has one thread for clients on the first core. h2load and the targets share the second. The proxies take
+//! turns in every round, and the results are medians of the rounds.
 //!
-//! `BERTH_BENCH_CASES=h2/500,idle` selects cases (`h1`, `tls` or `h2` with `/1` or `/500`, `idle`, `changes`), and `BERTH_BENCH_ROUNDS` sets the
-//! number of rounds.
+//! `BERTH_BENCH_CASES=h2/500,idle` selects cases (`h1`, `tls` or `h2` with `/1` or `/500`, `idle`, `changes`), and
+//! `BERTH_BENCH_ROUNDS` sets the number of rounds.
 
 mod idle;
 mod load;
@@ -26,7 +26,7 @@ use load::Protocol;
 const ROUNDS: usize = 7;
 /// The sizes of the two target groups.
 const TARGETS: [usize; 2] = [1, 500];
-/// Targets that come and go.
+/// The number of target registrations and deregistrations in each round of the `changes` case.
 const CHANGES: usize = 1_000;
 
 const PROXY_CORE: &str = "1";
@@ -36,7 +36,7 @@ const LOAD_CORE: &str = "2";
 struct Contender {
     name: &'static str,
     pid: u32,
-    /// For each target group, without and with TLS.
+    /// The listener ports of each target group: without TLS, and with TLS.
     ports: Ports,
 }
 
@@ -69,7 +69,7 @@ async fn compare() -> Result<()> {
     pin(LOAD_CORE)?;
     let (ports, group) = Box::pin(site.balance(&fleet)).await?;
     let all = [Contender { name: "Berth", pid: proxy.pid().context("it runs")?, ports }, haproxy, nginx];
-    // First, while the proxies have no freed memory to reuse.
+    // Measure idle connections first, while the proxies have no freed memory to reuse.
     if is_wanted("idle") {
         idle::measure(&all, &site).await?;
     }
@@ -89,7 +89,8 @@ async fn compare() -> Result<()> {
     Ok(())
 }
 
-/// Memory that the first changes allocate is reused by the others. Changes within 50 ms are merged.
+/// Measures how the proxy's memory grows as a target is added and removed repeatedly. The second round reuses what the
+/// first allocated, and pauses because changes within 50 ms are merged.
 async fn change_targets(fleet: &Fleet, pid: u32, (group, port): (&str, u16)) -> Result<()> {
     for (round, pause) in [("first", Duration::ZERO), ("next", Duration::from_millis(55))] {
         let (before, began) = (memory_kib(pid)?, Instant::now());
@@ -109,12 +110,12 @@ async fn change_targets(fleet: &Fleet, pid: u32, (group, port): (&str, u16)) -> 
     Ok(())
 }
 
-/// Sets the cores of the main thread, and so of the programs that it starts from now on.
+/// Sets the CPU affinity of the main thread, which the processes that it starts afterwards inherit.
 fn pin(mask: &str) -> Result<()> {
     output(Command::new("taskset").args(["-p", mask, &std::process::id().to_string()])).map(drop)
 }
 
-/// The CPU time of all threads of a process.
+/// Returns the CPU time of all threads of a process, in nanoseconds.
 pub(crate) fn cpu_ns(pid: u32) -> Result<u64> {
     let mut sum = 0;
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {

@@ -1,6 +1,6 @@
-//! Pushes and pulls beside Debian's `docker-registry`, and whether they disturb three controllers.
+//! Compares pushes and pulls with Debian's `docker-registry`, and measures whether they disturb three controllers.
 //!
-//! The client compares every byte that it pulls, with both registries.
+//! The client verifies every byte that it pulls, with both registries.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const REPOSITORY: &str = "bench";
 const LARGE_MIB: u64 = 1_024;
 const PARALLEL_MIB: u64 = 100;
 const PULLS: usize = 50;
-/// Each figure is the median of so many rounds, in which the registries take turns.
+/// Each result is the median of this many rounds, in which the registries take turns.
 const ROUNDS: u64 = 3;
 const LIMIT: Duration = Duration::from_secs(1_800);
 const FIRST: Member = Member::Controller(0);
@@ -34,9 +34,9 @@ pub(crate) async fn measure(docker_registry: &Path) {
         theirs.push(round(&other_client, &layers).await);
         let client = Client::of(&fleet, 0);
         tokio::select! {
-            // Cancel-safe: the other arm never ends.
+            // Cancel-safe: the other branch never completes, so this one is never cancelled.
             times = round(&client, &layers) => ours.push(times),
-            // Cancel-safe: it only samples.
+            // Cancel-safe: `watch_memory` only takes samples.
             () = watch_memory(&fleet, &mut peak) => {}
         }
     }
@@ -65,7 +65,7 @@ fn layers(seed: u64) -> [Layer; 2] {
     [LARGE_MIB, PARALLEL_MIB].map(|mib| Layer::random(seed, mib << 20))
 }
 
-/// The times of the push, the pull and the parallel pulls.
+/// Returns the durations of the push, the pull and the parallel pulls.
 async fn round(client: &Client, [large, parallel]: &[Layer; 2]) -> [Duration; 3] {
     let pull = async |layer: &Layer| layer.check(client.open(REPOSITORY, layer).await?).await;
     client.push_blob(REPOSITORY, parallel).await.expect("push a layer");

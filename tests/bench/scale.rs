@@ -1,7 +1,9 @@
-//! What a fleet costs its three controllers, with task addresses, DNS names, metrics and a proxy on every host.
+//! Measures what a fleet costs its three controllers, with task addresses, DNS names, metrics and a proxy on every
+//! host.
 //!
-//! `harness::simulation` says what is simulated, and its `workload` what runs. `BERTH_SCALE_HOSTS` lists the sizes (100,1000),
-//! `BERTH_SCALE_IDLE_SECONDS` is the length of the idle phase (60), and `BERTH_SCALE_TIMEOUT_SECONDS` limits each step (300).
+//! `harness::simulation` describes what is simulated, and its `workload` what runs. `BERTH_SCALE_HOSTS` lists the sizes
+//! (100,1000), `BERTH_SCALE_IDLE_SECONDS` is the length of the idle phase (60), and `BERTH_SCALE_TIMEOUT_SECONDS`
+//! limits each step (300).
 
 mod meter;
 
@@ -20,20 +22,21 @@ use meter::{Meter, Usage};
 const TASKS_PER_HOST: usize = 30;
 const CHANGES: usize = 5;
 const RECONNECTS: usize = 3;
-/// For the work that deployments leave behind.
+/// A pause for the background work that follows deployments.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Longer than the heartbeat timeout, so that a host that is going to be declared lost has been.
+/// The wait after a disruption. It is longer than the heartbeat timeout, so any host that will be declared lost has
+/// been by then.
 const AFTERMATH: Duration = Duration::from_secs(12);
-/// For the whole run of one size.
+/// The time limit for the whole run of one fleet size.
 const LIMIT: Duration = Duration::from_secs(3_600);
 const MEGABYTE: f64 = 1e6;
 
-/// The run of one size.
+/// The state of a benchmark run for one fleet size.
 struct Run {
     simulation: Simulation,
     hosts: usize,
     timeout: Duration,
-    /// What the idle phase used.
+    /// The resources used during the idle phase.
     idle: Usage,
     figures: Figures,
 }
@@ -42,7 +45,7 @@ struct Run {
 type Figures = Vec<(&'static str, f64)>;
 
 pub(crate) async fn measure() {
-    // The benchmark copies a socket of every host when it disconnects them.
+    // Raise the file limit: the benchmark duplicates a socket of every host when it disconnects them.
     berth_process::files::open_as_many_as_allowed();
     let sizes = std::env::var("BERTH_SCALE_HOSTS").unwrap_or_else(|_| "100,1000".to_owned());
     let mut columns = Vec::new();
@@ -54,7 +57,8 @@ pub(crate) async fn measure() {
     print_table(&columns);
 }
 
-/// A step that fails panics while the fleet exists, which prints the controllers' logs.
+/// Runs the benchmark for one fleet size. A failing step panics while the fleet still exists, which prints the
+/// controllers' logs.
 async fn run(hosts: usize) -> Figures {
     let (began, timeout) = (Instant::now(), seconds("BERTH_SCALE_TIMEOUT_SECONDS", 300));
     let fleet = Fleet::builder().agents(0).limit(LIMIT).start().await;
@@ -76,7 +80,7 @@ async fn run(hosts: usize) -> Figures {
 // === impl Run ===
 
 impl Run {
-    /// The default length includes one collection of metrics, which happens every minute.
+    /// Measures the idle fleet. The default duration includes one collection of metrics, which happens every minute.
     async fn idle(&mut self) -> Result<()> {
         let leader = self.simulation.fleet.leader().await;
         let meter = Meter::start(&self.simulation)?;
@@ -112,8 +116,8 @@ impl Run {
         Ok(())
     }
 
-    /// CPU and bytes are counted until every host is up to date. What an idle fleet uses in that time is subtracted, because it would
-    /// count the size of the fleet twice.
+    /// Measures the reconnection of all hosts, counting CPU and bytes until every host is up to date. Idle usage during
+    /// that time is subtracted, because it would count the size of the fleet twice.
     async fn reconnect(&mut self) -> Result<()> {
         let mut rounds = Vec::new();
         for _ in 0..RECONNECTS {
@@ -142,7 +146,7 @@ impl Run {
         Ok(())
     }
 
-    /// Shows that the samples arrive. It needs a run in which a whole minute has ended.
+    /// Counts the stored metrics, to show that usage samples arrive. This needs a run that covers a whole minute.
     async fn count_metrics(&mut self) -> Result<()> {
         let mut client = self.simulation.fleet.api().metrics;
         let mut request = ListMetricsRequest {
@@ -184,7 +188,7 @@ impl Run {
         self.simulation.workload.await_steady(&self.simulation.fleet.api(), self.timeout).await
     }
 
-    /// No host or task ever failed, and one leader was killed.
+    /// Counts side effects of the run. None are expected: no host or task failed, and only one leader was killed.
     async fn count_damage(&mut self) -> Result<()> {
         let fleet = &self.simulation.fleet;
         let leader = Member::Controller(fleet.leader().await);
@@ -203,7 +207,7 @@ impl Run {
     }
 }
 
-/// One column for each size, and the ratio of the largest to the smallest.
+/// Prints the results, with one column per fleet size and the ratio of the largest to the smallest.
 #[expect(clippy::print_stdout, reason = "figures are what it is run for")]
 fn print_table(columns: &[(usize, Figures)]) {
     let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };
@@ -217,7 +221,7 @@ fn print_table(columns: &[(usize, Figures)]) {
     }
 }
 
-/// A run takes minutes, and one that fails has still shown what it measured.
+/// Prints progress, because a run takes minutes and may fail before its final table.
 #[expect(clippy::print_stderr, reason = "progress is for the person who waits")]
 fn progress(hosts: usize, text: &str) {
     eprintln!("scale, {hosts} hosts: {text}");

@@ -1,4 +1,4 @@
-//! How long CloudFormation takes: for stacks of growing size, and for a load-balanced Fargate service.
+//! Measures how long CloudFormation takes to create stacks of growing size, and a load-balanced Fargate service.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(20);
 pub(crate) async fn measure_sizes() {
     let fleet = Fleet::builder().controllers(3).agents(0).start().await;
     for count in [125, 250, 500] {
-        // Ten chains, so that there is both order and parallel work.
+        // Arrange the resources in ten dependency chains, so that there is both sequential and parallel work.
         let resources = (0..count).map(|number: usize| {
             let before: Vec<_> = number.checked_sub(10).map(|it| format!("R{it}")).into_iter().collect();
             (format!("R{number}"), json!({"Type": "AWS::Logs::LogGroup", "DependsOn": before}))
@@ -28,7 +28,7 @@ pub(crate) async fn measure_sizes() {
     fleet.finish().await;
 }
 
-/// CDK's load-balanced Fargate pattern with its VPC, with every setting at its default.
+/// Measures the creation of CDK's load-balanced Fargate pattern and its VPC, with every setting at its default.
 pub(crate) async fn measure_pattern() {
     if !require_hosts() {
         return;
@@ -42,7 +42,7 @@ pub(crate) async fn measure_pattern() {
     fleet.finish().await;
 }
 
-/// The time from `ExecuteChangeSet` to `CREATE_COMPLETE`.
+/// Creates a stack, and returns the time from `ExecuteChangeSet` to `CREATE_COMPLETE`.
 async fn create(
     fleet: &Fleet,
     name: &str,

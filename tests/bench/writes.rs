@@ -1,8 +1,10 @@
-//! Replicated writes beside etcd's: three members each, on the same disk, called by the same clients in alternating rounds.
+//! Compares replicated writes with etcd's: three members each, on the same disk, called by the same clients in
+//! alternating rounds.
 //!
-//! Berth's write is PutParameter, because it is what etcd's `put` is: a value replaces another under its name. Both respond once a
-//! quorum has synced it, and both use TLS for clients and peers. Only Berth authenticates, encrypts the value and writes an audit
-//! event. etcd 3.4 serves gRPC over TLS with a slower HTTP/2 server, so it is also measured without TLS.
+//! Berth's write is PutParameter, because like etcd's `put` it replaces the value under a name. Both respond once a
+//! quorum has synced it, and both use TLS for clients and peers. Only Berth authenticates, encrypts the value and
+//! writes an audit event. etcd 3.4 serves gRPC over TLS with a slower HTTP/2 server, so it is also measured without
+//! TLS.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,37 +28,41 @@ mod etcd;
 
 use etcd::Etcd;
 
-/// Clients by their numbers. Each waits for its response before it writes again.
+/// The load levels, each with a name and a range of client numbers. Each client waits for its response before it writes
+/// again.
 const LOADS: [(&str, Range<usize>); 3] =
     [("1 client", 0..1), ("1 client of a follower", 1..2), ("64 clients", 0..64)];
-/// The clients share these, which are spread over the members. The first is to the leader.
+/// The number of connections that the clients share. They are spread over the members, and the first goes to the
+/// leader.
 const CONNECTIONS: usize = 30;
-/// What is written to. There may be 10,000 parameters.
+/// The number of distinct names that are written. The quota is 10,000 parameters.
 const NAMES: usize = 8_000;
-/// The size of a value in etcd's own measurements.
+/// The size of a value, as in etcd's own benchmarks.
 const VALUE_BYTES: usize = 256;
-/// Short and alternating, so that whatever else the machine does affects all stores.
+/// The number of rounds. Rounds are short and alternate between the stores, so that other load on the machine affects
+/// all of them.
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(1);
-/// From one round to the next. The rest is for the work that a store defers: Berth's audit events, and etcd's backend commit.
+/// The time from the start of one round to the next. The gap after a round is for deferred work: Berth's audit events,
+/// and etcd's backend commit.
 const SLOT: Duration = Duration::from_millis(1_300);
 
-/// A connection: writes a value under the name with this number.
+/// A connection to a store, as a function that writes a value under the name with the given number.
 type Connection = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
-/// What is measured.
+/// A replicated store under test: Berth or etcd.
 struct Store {
     name: &'static str,
     connections: Vec<Connection>,
     pids: Vec<u32>,
-    /// Writes so far. The names take turns.
+    /// The number of writes so far. It also selects the next name, round robin.
     written: Arc<AtomicUsize>,
 }
 
 /// The result of one round.
 struct Round {
     per_second: f64,
-    /// Of all members, for one write.
+    /// The CPU time per write in microseconds, summed over all members.
     cpu_us: f64,
     latencies: Vec<Duration>,
 }
@@ -76,12 +82,12 @@ pub(crate) async fn measure() {
         running.push(etcd);
     }
     for store in &stores {
-        // Creates every name, so that from here on values replace others.
+        // Create every name first, so that the measured writes all replace existing values.
         write(store, 0..64, |written| written < NAMES).await.expect("every name is written to");
     }
     let mut slots = interval(SLOT);
     slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first tick is at once. The first slot stays empty.
+    // The first tick completes immediately. Wait for the second, so that the first slot stays empty.
     slots.tick().await;
     slots.tick().await;
     for (load, clients) in LOADS {
@@ -98,7 +104,7 @@ pub(crate) async fn measure() {
     fleet.finish().await;
 }
 
-/// To the leader first.
+/// Opens connections that are spread over the controllers, the first to the leader.
 async fn connections(fleet: &Fleet) -> Result<Vec<Connection>> {
     let mut controllers = fleet.api().controllers().await?;
     controllers.sort_by_key(|controller| !controller.leader);
@@ -162,7 +168,7 @@ async fn write(
     Ok(took?.into_iter().flatten().collect())
 }
 
-/// The user and system time of processes so far.
+/// Returns the total user and system time of these processes so far.
 fn cpu(pids: &[u32]) -> Result<Duration> {
     const TICK: Duration = Duration::from_millis(10);
     let mut ticks = 0;

@@ -1,4 +1,4 @@
-//! What an operator does while the faults are active: deployments, scaling, volume moves and one-off tasks.
+//! The operator actions that run while faults are active: deployments, scaling, volume moves and one-off tasks.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(crate) async fn register_job(api: &Api) -> Result<()> {
         }],
         ..Default::default()
     };
-    // Only a task with several containers has a cgroup of its own.
+    // Add a sidecar, because only a task with several containers has its own cgroup.
     let sidecar = ecs::ContainerDefinition {
         name: text("sidecar"),
         image: container.image.clone(),
@@ -64,7 +64,7 @@ pub(crate) fn job_request(count: i32) -> ecs::RunTaskRequest {
     }
 }
 
-/// Sends the change to one controller after the other, and completes when one acknowledges it.
+/// Sends the change to each controller in turn, and completes when one acknowledges it.
 pub(crate) fn request(cluster: &Cluster, change: Change, round: u64) -> impl Future<Output = ()> + use<> {
     let controller = |host: usize| (cluster.apis[host].clone(), cluster.connect(host, Clock::system()));
     let controllers: Vec<_> = (0..HOSTS).map(controller).collect();

@@ -1,4 +1,4 @@
-//! The checks of the cluster. `exclusive` runs all the time, and the others after each round.
+//! The invariant checks of a chaos run. `exclusive` runs all the time, and the others after each round.
 
 pub(crate) mod durability;
 pub(crate) mod exclusive;

@@ -1,7 +1,8 @@
-//! The clients that run throughout, and their records.
+//! The clients that run throughout a chaos test, and the records of their requests.
 //!
-//! Two clients per controller race on one parameter, which is replaced every few seconds and then checked for linearizability.
-//! Another per controller writes parameters that must stay. One more places orders through the virtual IP.
+//! Two clients per controller race on one parameter, which is replaced every few seconds and then checked for
+//! linearizability. Another client per controller writes parameters that must never be lost. One more places shop
+//! orders through the virtual IP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,14 +24,14 @@ use crate::history::{Call, Operation, Outcome, Stored, is_linearizable};
 use crate::schedule::HOSTS;
 use crate::violation::{Alarm, Check};
 
-/// All clients start their requests at the same instants, so that few requests give much concurrency.
+/// The interval between requests. All clients send at the same instants, so that few requests give much concurrency.
 const PERIOD: Duration = Duration::from_secs(1);
 const KEY_LIFETIME_S: u64 = 10;
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// For a read at another controller, so that one that hangs does not stall all clients.
+/// The timeout of a read at another controller. It is short, so that a hung controller does not stall all clients.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Cheap to clone.
+/// A handle to the clients of a chaos run and their records. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Clients {
     pub(crate) controllers: Vec<ParametersClient<Connection>>,
@@ -40,10 +41,10 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// By key, those that are not checked yet.
+    /// The operation histories that have not been checked yet, by key.
     histories: BTreeMap<u64, Vec<Operation>>,
     last_value: u64,
-    /// The acknowledged parameters that must stay.
+    /// The acknowledged parameters, which must never be lost.
     pub(crate) durable: BTreeSet<u64>,
     pub(crate) orders: BTreeSet<u64>,
     pub(crate) counts: Counts,
@@ -51,11 +52,11 @@ pub(crate) struct Records {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
-    /// Acknowledged parameters that must stay, by controller.
+    /// The number of acknowledged durable parameters, per controller.
     pub(crate) durable: [usize; HOSTS],
     pub(crate) orders: usize,
     pub(crate) histories: usize,
-    /// The operations of the checked histories, by outcome.
+    /// The number of operations in the checked histories, by outcome.
     pub(crate) outcomes: BTreeMap<&'static str, usize>,
 }
 
@@ -75,7 +76,7 @@ pub(crate) fn key_name(key: u64) -> String {
 // === impl Clients ===
 
 impl Clients {
-    /// They run until `tasks` is dropped.
+    /// Starts the clients, which run until `tasks` is dropped.
     pub(crate) fn start(cluster: &Cluster, seed: u64, tasks: &mut JoinSet<()>) -> Self {
         let controllers =
             (0..HOSTS).map(|host| ParametersClient::new(cluster.connect(host, Clock::system())));
@@ -122,7 +123,7 @@ impl Clients {
                 _ => Call::Delete,
             };
             if matches!(self.perform(host, call, TIMEOUT).await, Outcome::Written { .. } | Outcome::Deleted) {
-                // This is the moment at which a stale read would show.
+                // Read from another controller immediately, because that is when a stale read would show.
                 self.perform((host + 1 + random.below(2) as usize) % HOSTS, Call::Read, SHORT_TIMEOUT).await;
             }
         }
@@ -152,7 +153,7 @@ impl Clients {
             Call::Read => {
                 let request = ssm::GetParameterRequest { name: Some(name), with_decryption: None };
                 let found = client.get_parameter(request).await?.into_inner().parameter.unwrap_or_default();
-                // Nobody wrote a value that is not a number, so the check rejects it.
+                // No client writes `u64::MAX`, so a value that is not a number fails the check.
                 Outcome::Found(Stored {
                     value: found.value().parse().unwrap_or(u64::MAX),
                     version: found.version(),
@@ -174,7 +175,7 @@ impl Clients {
         loop {
             ticks.tick().await;
             if let Some(key) = self.check_oldest(&alarm) {
-                // A long run would otherwise reach the quota of parameters.
+                // Delete the checked parameter, or a long run would reach the quota of parameters.
                 let _ = timeout(SHORT_TIMEOUT, self.send(key as usize % HOSTS, key_name(key), Call::Delete))
                     .await;
             }
@@ -237,7 +238,8 @@ impl Clients {
     }
 }
 
-/// An error counts as a failure only if the API promises that the request had no effect. The check holds it to that.
+/// Classifies an API error. It counts as a definite failure only if the API promises that the request had no effect,
+/// which the linearizability check then verifies.
 fn classify(status: &Status) -> Outcome {
     let says = |text| status.message().contains(text);
     match status.code() {

@@ -1,6 +1,7 @@
-//! Three hosts, each with a controller, an agent, a proxy, an engine, two small disks and a wall clock of its own.
+//! The cluster of a chaos run: three hosts, each with its own controller, agent, proxy, Docker daemon, two small disks
+//! and wall clock.
 //!
-//! The cluster also plays systemd: whenever a run waits, it restarts the programs that no fault keeps down.
+//! The cluster also acts as systemd: whenever a run waits, it restarts the processes that no fault keeps down.
 
 mod setup;
 
@@ -43,28 +44,29 @@ pub(crate) const OPS_PORTS: [(Program, u16); 3] =
 
 const TICK: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The least time between two starts of a program.
+/// The minimum time between two starts of a process.
 const RESTART_INTERVAL: Duration = Duration::from_secs(3);
-/// An engine that does not respond for this long, without a fault, has deadlocked.
+/// A Docker daemon that does not respond for this long, without an injected fault, has deadlocked.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(55);
 
-/// A connection that does not retry.
+/// A signed gRPC connection to one controller, without retries.
 pub(crate) type Connection = InterceptedService<Channel, Signer>;
 
-/// Fields are dropped in this order: processes, hosts, then what they left behind.
+/// The hosts and processes of a chaos run. Field order matters: processes are dropped first, then the hosts, then the
+/// files that they left behind.
 pub(crate) struct Cluster {
     servers: BTreeMap<(usize, Program), Server>,
     pub(crate) hosts: Hosts,
-    /// The process of each engine.
+    /// The process id of each host's Docker daemon.
     engines: [Option<u32>; HOSTS],
     started: BTreeMap<(usize, Program), Instant>,
-    /// Programs that a fault has killed, and that must not be restarted yet.
+    /// Processes that a fault has killed, and that must not be restarted yet.
     pub(crate) down: BTreeSet<(usize, Program)>,
     pub(crate) full_disks: BTreeSet<(usize, Disk)>,
     pub(crate) topology: Arc<Mutex<Topology>>,
     pub(crate) kernel: Kernel,
     pub(crate) alarm: Alarm,
-    /// Restarts that no fault asked for and that are not violations.
+    /// Notes on restarts that no fault caused and that are not violations.
     pub(crate) notes: Vec<String>,
     pub(crate) apis: Vec<Api>,
     pub(crate) logs: PathBuf,
@@ -72,12 +74,12 @@ pub(crate) struct Cluster {
     slot: Slot,
 }
 
-/// What the background checks need to know about the faults.
+/// The current power and network faults, which the background checks take into account.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topology {
     /// The init process of each host that has power.
     pub(crate) inits: [Option<u32>; HOSTS],
-    /// Frames from the first host do not reach the second. Each fault adds its own entries.
+    /// Pairs of hosts where frames from the first do not reach the second. Each fault adds its own entries.
     pub(crate) cuts: Vec<(usize, usize)>,
 }
 
@@ -105,7 +107,7 @@ impl Cluster {
         format!("{}:{RPC_PORT}", self.hosts.address(host))
     }
 
-    /// A connection to one controller, whose tokens are signed at the time of `clock`.
+    /// Connects to one controller. The connection signs its tokens with the time of `clock`.
     pub(crate) fn connect(&self, host: usize, clock: Clock) -> Connection {
         let channel =
             Connector::tcp(Some(self.identity.ca_pem.clone())).channel(&self.controller_address(host));
@@ -113,7 +115,7 @@ impl Cluster {
         InterceptedService::new(channel, Signer::new(&key.access_key_id, &key.secret_access_key, clock))
     }
 
-    /// The CLI, as the administrator.
+    /// Returns a command that runs the `berth` CLI as the administrator.
     pub(crate) fn berth(&self) -> Result<Command> {
         let mut command = Command::new(binary::path("berth")?);
         command.env("HOME", self.slot.dir()).env("BERTH_HOME", self.slot.dir().join("identity"));
@@ -134,7 +136,7 @@ impl Cluster {
         mount_point(&self.host_dir(host), disk)
     }
 
-    /// The hosts that have the virtual IP.
+    /// Returns the hosts that hold the virtual IP.
     pub(crate) fn holders(&self) -> Vec<usize> {
         let inits = self.topology.lock().inits;
         let holds = |init| kernel::addresses(init).contains(&self.virtual_ip());
@@ -145,7 +147,7 @@ impl Cluster {
         self.servers.get(&(host, program)).map_or(self.engines[host], |server| server.daemon.pid())
     }
 
-    /// The lines of the servers' logs that report a panic.
+    /// Returns the lines of the servers' logs that report a panic.
     pub(crate) fn panics(&self) -> Vec<String> {
         let of = |Server { daemon, .. }: &Server| {
             let log = daemon.log();
@@ -162,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// It is restarted unless it is in `down`.
+    /// Kills a process. It is restarted later unless it is in `down`.
     pub(crate) fn kill(&mut self, host: usize, program: Program) {
         match self.servers.get_mut(&(host, program)) {
             Some(server) => server.daemon.kill(),
@@ -184,7 +186,7 @@ impl Cluster {
         self.finish_boot(host)
     }
 
-    /// Lets time pass. Fails as soon as there is a violation.
+    /// Waits for `period` while restarting processes. Fails as soon as there is a violation.
     pub(crate) async fn hold(&mut self, period: Duration) -> Result<()> {
         let end = Instant::now() + period;
         loop {
@@ -228,7 +230,8 @@ impl Cluster {
         }
     }
 
-    /// Docker 20.10 can deadlock by itself. This is the remedy of docs/operations.md.
+    /// Restarts hung Docker daemons, as docs/operations.md advises: Docker 20.10 can deadlock by itself. Returns
+    /// whether any was restarted.
     fn restart_hung_engines(&mut self) -> bool {
         let before = self.notes.len();
         for host in 0..HOSTS {
@@ -258,7 +261,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A server may exit by itself only if it cannot start on a full disk.
+    /// Collects exited processes. A server that exits by itself is a violation, unless it failed to start on a full
+    /// disk.
     fn reap(&mut self) -> Result<()> {
         for ((host, _), server) in &mut self.servers {
             server.had_full_disk |= self.full_disks.contains(&(*host, Disk::Berth));
@@ -284,7 +288,8 @@ impl Cluster {
             server.had_full_disk = self.full_disks.contains(&(host, Disk::Berth));
             return server.daemon.spawn(&place);
         }
-        // A process has no arguments for a moment while it starts, so the last search may have missed it.
+        // Search for the Docker daemon again: a starting process briefly has no arguments, so the last search may have
+        // missed it.
         self.find_engine(host);
         if self.engines[host].is_none() {
             self.hosts.start_engine(host)?;
@@ -299,7 +304,8 @@ impl Cluster {
         };
         self.topology.lock().inits[host] = Some(init);
         self.find_engine(host);
-        // libfaketime names files there by process id, and these repeat between hosts.
+        // Give each host its own /dev/shm: libfaketime names its files there by process id, and process ids repeat
+        // between hosts.
         self.on_host(host, "mount -t tmpfs tmpfs /dev/shm").map(drop)
     }
 

@@ -17,7 +17,7 @@ use crate::kernel::{self, Container};
 use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
 
 const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
-/// How far in the future the token is with which a controller's clock is read.
+/// How far in the future to date the token that is used to read a controller's clock.
 const PROBE_LEAD_S: i64 = 86_400;
 
 /// A fault that is in effect.
@@ -25,7 +25,7 @@ pub(crate) struct Active {
     pub(crate) kind: Kind,
     pub(crate) host: usize,
     pub(crate) description: String,
-    /// Its position in the round.
+    /// The fault's index in its round.
     position: usize,
     container: Option<Container>,
 }
@@ -72,7 +72,7 @@ pub(crate) async fn inject(
         Kind::PowerCut => {
             let init = cluster.topology.lock().inits[host].context("the host is off")?;
             cluster.power_off(host);
-            // The kernel lets an init process exit only after all others of its namespace.
+            // The kernel lets an init process exit only after all other processes of its namespace.
             reaches(init, None).await?;
         }
     }
@@ -82,7 +82,7 @@ pub(crate) async fn inject(
 // === impl Active ===
 
 impl Active {
-    /// Faults are healed in the reverse order of their injection.
+    /// Undoes the fault. Faults must be healed in the reverse order of their injection.
     pub(crate) async fn heal(self, cluster: &mut Cluster) -> Result<()> {
         let host = self.host;
         match self.kind {
@@ -131,7 +131,8 @@ async fn kill(cluster: &mut Cluster, host: usize, program: Program) -> Result<()
     reaches(pid, None).await
 }
 
-/// Fails if the container exits by itself first. Another one is then chosen.
+/// Injects a fault into one container of a host. Fails if the container exits by itself first, in which case the caller
+/// chooses another.
 async fn hit_container(cluster: &Cluster, fault: Fault, host: usize) -> Result<Container> {
     let mut containers = cluster.kernel.containers();
     if containers.iter().any(|container| container.host == host) {
@@ -139,7 +140,7 @@ async fn hit_container(cluster: &Cluster, fault: Fault, host: usize) -> Result<C
     }
     ensure!(!containers.is_empty(), "no container is running");
     containers.sort_by_cached_key(Container::name);
-    // Every other choice is the first by name: the database, if it is on this host.
+    // Half of all choices select the first container by name, which is the database if it is on this host.
     let container = containers.swap_remove(fault.choice % 2 * (fault.choice / 2) % containers.len());
     let is_kill = fault.kind == Kind::KillContainer;
     let pids = container.pids();
@@ -167,7 +168,7 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
         ensure!(maps.contains("libfaketime"), "the {program:?} has not loaded libfaketime");
     }
     cluster.set_clock(host, offset_s)?;
-    // A controller that rejects a token from the future says how early it is, and so what time it has.
+    // A controller that rejects a token from the future reports how early it is, which reveals the controller's time.
     try_until(EFFECT_DEADLINE, async || {
         let (clock, _) = Clock::manual(Clock::system().unix_ms() + 1_000 * PROBE_LEAD_S);
         let mut client = ParametersClient::new(cluster.connect(host, clock));
@@ -181,7 +182,7 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
     .await
 }
 
-/// Fails if a write still succeeds afterwards, because something was deleted meanwhile.
+/// Fills a disk. Fails if a write still succeeds afterwards, which happens if something was deleted meanwhile.
 fn fill(cluster: &Cluster, host: usize, disk: Disk) -> Result<()> {
     let dir = cluster.disk(host, disk).join("ballast");
     fs::create_dir_all(&dir)?;
@@ -206,7 +207,7 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     if cut == Cut::Isolated {
         ports.extend([(0, host + 1), (host + 1, 0)]);
     }
-    // A later fault gets an earlier hook, so that its counters see the probe.
+    // A later fault gets an earlier nftables hook priority, so that its counters see the probe.
     let table = format!("bridge fault{position}");
     let mut script = format!(
         "add table {table}; add chain {table} cut {{ type filter hook forward priority {}; }}",
@@ -236,7 +237,7 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     .await
 }
 
-/// The directions between hosts that a cut affects.
+/// Returns the directed links between hosts that a network cut affects.
 fn links(host: usize, cut: Cut) -> Vec<(usize, usize)> {
     let (next, last) = ((host + 1) % HOSTS, (host + 2) % HOSTS);
     match cut {
@@ -247,7 +248,7 @@ fn links(host: usize, cut: Cut) -> Vec<(usize, usize)> {
     }
 }
 
-/// Those in which not even ARP passes.
+/// Returns the directed links on which a network cut blocks all frames, even ARP.
 fn silenced(host: usize, cut: Cut) -> Vec<(usize, usize)> {
     if matches!(cut, Cut::OutboundRpc | Cut::InboundRpc) { Vec::new() } else { links(host, cut) }
 }

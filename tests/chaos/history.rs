@@ -11,11 +11,11 @@ pub(crate) struct Operation {
     pub(crate) call: Call,
     pub(crate) outcome: Outcome,
     pub(crate) invoked: Duration,
-    /// `None` while the client waits.
+    /// When the call returned. `None` while the client is still waiting.
     pub(crate) returned: Option<Duration>,
 }
 
-/// Values are above 0.
+/// An operation on the parameter. Written values are above 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     Read,
@@ -42,11 +42,12 @@ pub(crate) struct Stored {
     pub(crate) version: i64,
 }
 
-/// The parameter does not exist at first.
+/// Whether the history is linearizable, given that the parameter does not exist at first.
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
     let was_read =
         |value| history.iter().any(|it| matches!(it.outcome, Outcome::Found(it) if it.value == value));
-    // Writes whose value nobody read are interchangeable, which keeps the search small when many outcomes are unknown.
+    // Writes whose value was never read are interchangeable, which keeps the search small when many outcomes are
+    // unknown.
     let merged = |value| if was_read(value) { value } else { 0 };
     let mut operations: Vec<Operation> =
         history.iter().filter(|it| it.outcome != Outcome::Failed).copied().collect();
@@ -60,7 +61,7 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
 }
 
 struct Search {
-    /// Those with a known outcome come first.
+    /// The history's operations, with those whose outcome is known first.
     operations: Vec<Operation>,
     done: Vec<bool>,
     visited: HashSet<(Vec<bool>, Option<Stored>)>,
@@ -101,7 +102,7 @@ impl Search {
     }
 }
 
-/// The sequential specification.
+/// Applies a call to the sequential model of a parameter. Returns the new state and the expected outcome.
 fn apply(state: Option<Stored>, call: Call) -> (Option<Stored>, Outcome) {
     match (call, state) {
         (Call::Read, Some(stored)) => (state, Outcome::Found(stored)),

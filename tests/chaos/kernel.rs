@@ -1,4 +1,5 @@
-//! What really runs, read from cgroups and /proc. This works while an engine or an agent is frozen, dead or wrong.
+//! Inspects the running containers through cgroups and /proc. This works even while Docker or an agent is frozen, dead
+//! or wrong.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +13,7 @@ use serde_json::Value;
 #[derive(Clone, Debug)]
 pub(crate) struct Kernel {
     group: PathBuf,
-    /// The data directory of each host's engine.
+    /// The data directory of each host's Docker daemon.
     engines: Vec<PathBuf>,
 }
 
@@ -25,13 +26,13 @@ pub(crate) struct Container {
     dir: PathBuf,
 }
 
-/// The state letter of a process, such as `T` for stopped; `None` if it has exited.
+/// Returns the state letter of a process, such as `T` for stopped, or `None` if it has exited.
 pub(crate) fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next().filter(|state| !"ZX".contains(*state))
 }
 
-/// The process that has this argument.
+/// Returns the id of the process that has this command-line argument.
 pub(crate) fn with_argument(argument: &Path) -> Option<u32> {
     let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     pids.into_iter().find(|pid| {
@@ -40,7 +41,7 @@ pub(crate) fn with_argument(argument: &Path) -> Option<u32> {
     })
 }
 
-/// The addresses of the network namespace that a process is in.
+/// Returns the local addresses of the network namespace that a process is in.
 pub(crate) fn addresses(pid: u32) -> BTreeSet<Ipv4Addr> {
     local_addresses(&fs::read_to_string(format!("/proc/{pid}/net/fib_trie")).unwrap_or_default())
 }
@@ -89,7 +90,7 @@ impl Container {
         config["Config"]["Labels"][name].as_str().map(str::to_owned)
     }
 
-    /// Its name in the task definition, or `pause`.
+    /// Returns the container's name in the task definition, or `pause`.
     pub(crate) fn name(&self) -> String {
         let pause = self.label("berth.pause").map(|_| "pause".to_owned());
         pause.or_else(|| self.label("com.amazonaws.ecs.container-name")).unwrap_or_default()
@@ -99,14 +100,14 @@ impl Container {
         self.label("berth.task").or_else(|| self.label("berth.pause"))
     }
 
-    /// Whether it has a Docker volume mounted writable.
+    /// Whether the container has this Docker volume mounted writable.
     pub(crate) fn can_write(&self, volume: &str) -> bool {
         let mut tables =
             self.pids().into_iter().map(|pid| fs::read_to_string(format!("/proc/{pid}/mountinfo")));
         tables.find_map(Result::ok).is_some_and(|table| is_writable(&table, volume))
     }
 
-    /// Identifies its network namespace, and gives the addresses there.
+    /// Returns the identity of the container's network namespace, and the addresses in it.
     pub(crate) fn network(&self) -> Option<(PathBuf, BTreeSet<Ipv4Addr>)> {
         let pid = *self.pids().first()?;
         Some((fs::read_link(format!("/proc/{pid}/ns/net")).ok()?, addresses(pid)))

@@ -1,6 +1,7 @@
 //! Planted bugs, which prove that the checks work.
 //!
-//! Each causes a real violation in the running cluster, from outside and without telling the checks. Berth has no switch for them.
+//! Each causes a real violation in the running cluster from outside, without notifying the checks. Berth itself has no
+//! switch for them.
 
 use std::time::Duration;
 
@@ -48,16 +49,16 @@ pub(crate) const PLANTS: [Plant; 9] = [
 pub(crate) struct Plant {
     pub(crate) name: &'static str,
     bug: Bug,
-    /// The check that must fail.
+    /// The check that this bug must make fail.
     pub(crate) check: Check,
-    /// What its message must contain.
+    /// The strings that the violation's message must contain.
     evidence: &'static [&'static str],
 }
 
-/// What takes a planted bug out again.
+/// The steps that remove a planted bug again.
 #[derive(Default)]
 pub(crate) struct Undo {
-    /// Each with its host.
+    /// The shell scripts to run, each with the index of its host.
     scripts: Vec<(usize, String)>,
     parameter: Option<u64>,
     task: Option<String>,
@@ -105,7 +106,7 @@ impl Plant {
             }
             Bug::ReplayedWrite => drop(undo.replays.spawn(replay(clients.clone()))),
             Bug::TwoWriters => {
-                // As if a replacement had started on another host while the database still runs.
+                // Simulate a replacement database that starts on another host while the original still runs.
                 let run = format!(
                     "docker run --detach --name rogue --network none --volume {VOLUME}:/data --entrypoint sh {POSTGRES} \
                      -c 'while :; do date >>/data/rogue; sleep 1; done'"
@@ -142,7 +143,7 @@ impl Plant {
                 undo.task = Some(run_endless_task(cluster).await?);
             }
             Bug::NoRecovery => {
-                // Every replacement gets an image without Redis, and never becomes healthy.
+                // Retag the Redis image, so that every replacement task runs without Redis and never becomes healthy.
                 let replace = format!("docker tag {REDIS} original; docker tag berth-app:1 {REDIS}");
                 (0..HOSTS)
                     .try_for_each(|host| script(host, &replace, &format!("docker tag original {REDIS}")))?;
@@ -199,7 +200,8 @@ async fn replay(clients: Clients) {
     }
 }
 
-/// It holds a container, a volume, a link, a route, rules, a cgroup and a reservation. Returns its ARN.
+/// Runs a task that never exits, and so holds a container, a volume, a network interface, a route, firewall rules, a
+/// cgroup and a reservation. Returns its ARN.
 async fn run_endless_task(cluster: &Cluster) -> Result<String> {
     let command = ["sh", "-c", "trap exit TERM; sleep 3600 & wait"].map(str::to_owned).into();
     let container = ecs::ContainerOverride { name: Some("job".to_owned()), command, ..Default::default() };

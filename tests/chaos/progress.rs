@@ -1,4 +1,4 @@
-//! The program's output.
+//! Prints the progress of a chaos run.
 
 use berth_process::clock::Clock;
 

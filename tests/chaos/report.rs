@@ -1,4 +1,4 @@
-//! The result of a run: the counts of a success, and the state of the cluster after a failure.
+//! Reports the result of a chaos run: its counts after a success, and the state of the cluster after a failure.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, host_name};
 use crate::progress::say;
 use crate::schedule::HOSTS;
 
-/// The least that a run must have checked, per round.
+/// The minimum number of operations per round that a run must have checked.
 const LEAST_OPERATIONS: usize = 20;
 const LEAST_SAMPLES: usize = 3;
 
@@ -27,9 +27,9 @@ const COMMANDS: [&str; 7] = [
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) rounds: usize,
-    /// By kind, those whose effect was observed.
+    /// The number of faults whose effect was observed, by kind.
     pub(crate) faults: BTreeMap<String, usize>,
-    /// By kind, those that were acknowledged.
+    /// The number of acknowledged changes, by kind.
     pub(crate) changes: BTreeMap<String, usize>,
     pub(crate) counts: Counts,
     pub(crate) writer_samples: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Summary {
     pub(crate) notes: BTreeMap<String, usize>,
 }
 
-/// Adds what the API and the hosts show to the logs, as far as they respond.
+/// Saves the state of the API and the hosts next to the logs, as far as they respond.
 pub(crate) fn save_state(cluster: &Cluster) {
     let save = |name: String, text: Result<String>| {
         let _ = fs::write(cluster.logs.join(name), text.unwrap_or_else(|error| format!("{error:#}")));

@@ -22,11 +22,12 @@ use crate::report::{self, Summary};
 use crate::schedule::{self, HOSTS, Round, Target};
 use crate::violation::{Check, Violation};
 
-/// For each thing that must happen after the faults are healed. It covers the backoff of a service that crashed repeatedly.
+/// The deadline for each condition that must hold after the faults are healed. It covers the backoff of a service that
+/// crashed repeatedly.
 const DEADLINE: Duration = Duration::from_secs(420);
-/// For the check that a planted bug makes wait in vain.
+/// The shorter deadline for the check that a planted bug is expected to make time out.
 const PLANTED_DEADLINE: Duration = Duration::from_secs(60);
-/// Beyond the length of the run, after which the program is taken to hang.
+/// How long a run may exceed its planned length before it counts as hung.
 const OVERTIME: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +41,7 @@ pub(crate) struct Options {
 struct Run<'a> {
     cluster: &'a mut Cluster,
     clients: Clients,
-    /// The check that a planted bug must fail.
+    /// The check that the planted bug must make fail.
     planted: Option<Check>,
     summary: Summary,
 }
@@ -96,7 +97,8 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Resu
 // === impl Run ===
 
 impl Run<'_> {
-    /// A single bug ends the run with its violation. Of several, each is undone, and all checks must pass before the next.
+    /// Plants bugs to prove the checks. A single bug ends the run with its violation. With several, each is undone, and
+    /// all checks must pass before the next.
     async fn prove(&mut self, plants: &[Plant], mut roles: Roles) -> Result<()> {
         for plant in plants {
             say(&format!("planting {}", plant.name));
@@ -117,7 +119,7 @@ impl Run<'_> {
             }
             say(&format!("  caught: {violation}"));
             undo.apply(self.cluster, &self.clients).await.context("undo the bug")?;
-            // The background checks may report the bug once more, until they are through the time in which it was active.
+            // The background checks may report the bug again until they have covered the period in which it was active.
             let key = self.clients.current_key() + 1;
             try_until(DEADLINE, async || {
                 self.clients.has_checked(key).then_some(()).context("a history is incomplete")

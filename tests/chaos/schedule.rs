@@ -8,10 +8,11 @@ use berth_process::entropy::Entropy;
 
 pub(crate) const HOSTS: usize = 3;
 
-/// In seconds. Tokens allow a minute of skew, so the larger steps also cut a host off.
+/// The sizes of clock jumps, in seconds. Tokens allow a minute of skew, so the larger jumps also cut a host off.
 const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
 
-/// In seconds: shorter than any timeout, beyond that of a lost host, and beyond those of health checks.
+/// How long faults stay active, in seconds. The values range from below every timeout to beyond the timeouts for lost
+/// hosts and health checks.
 const HOLDS: [u64; 6] = [2, 6, 14, 18, 25, 40];
 
 const CHANGES: [Change; 9] = [
@@ -52,7 +53,7 @@ const KINDS: [Kind; 23] = [
     Kind::PowerCut,
 ];
 
-/// A change is requested, one or two faults are injected, and after `hold` they are healed.
+/// One round of a chaos run: a change is requested, one or two faults are injected, and after `hold` they are healed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Round {
     pub(crate) number: u64,
@@ -73,13 +74,14 @@ pub(crate) enum Change {
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
-    /// From the change or the previous fault.
+    /// The delay after the round's change or the previous fault.
     pub(crate) delay: Duration,
     /// Selects the container, or the size of a clock step.
     pub(crate) choice: usize,
 }
 
-/// A round injects its faults in this order, in which none prevents the verification of a later one.
+/// The kind of a fault. A round injects faults in this order, so that none prevents verifying the effect of a later
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     ClockForward,
@@ -94,16 +96,16 @@ pub(crate) enum Kind {
     PowerCut,
 }
 
-/// What the switch drops. Clients still reach the host, unless it is isolated.
+/// The traffic that a network partition drops. Clients still reach the host, unless it is isolated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cut {
     Isolated,
     FromHosts,
     FromOneHost,
-    /// Frames to the other hosts.
+    /// Drops the frames that this host sends to the other hosts.
     Outbound,
     Inbound,
-    /// Connections to the other controllers. Those in the other direction work.
+    /// Blocks this host's connections to the other controllers. Connections in the other direction work.
     OutboundRpc,
     InboundRpc,
 }
@@ -112,7 +114,7 @@ pub(crate) enum Cut {
 pub(crate) enum Disk {
     /// The data directories of the controller, the agent and the proxy.
     Berth,
-    /// Images, containers and volumes.
+    /// Docker's disk, with images, containers and volumes.
     Engine,
 }
 
@@ -124,7 +126,7 @@ pub(crate) enum Program {
     Engine,
 }
 
-/// A host, or the role that it has at the start of the round.
+/// The host that a fault targets, by index or by its role at the start of the round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Leader,
@@ -133,7 +135,7 @@ pub(crate) enum Target {
     Host(usize),
 }
 
-/// The endless schedule of a seed.
+/// Returns the endless schedule of rounds for a seed.
 pub(crate) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
     let random = Entropy::seeded(seed);
     let (mut kinds, mut changes) = (Vec::new(), Vec::new());
@@ -159,7 +161,7 @@ impl Fault {
 // === impl Kind ===
 
 impl Kind {
-    /// Whether both would act on the same thing if they were on one host.
+    /// Whether the two faults would act on the same component if they were on one host.
     pub(crate) fn collides_with(self, other: Self) -> bool {
         let subject = |kind| match kind {
             Self::Freeze(program) => Self::Kill(program),

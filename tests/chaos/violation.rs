@@ -1,4 +1,4 @@
-//! The checks by name, and the error that says that one failed. Any other error is a failure of the run itself.
+//! The names of the checks, and the error for a failed check. Any other error is a failure of the run itself.
 
 use std::fmt;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Alarm {
         self.0.lock().get_or_insert(violation);
     }
 
-    /// Returns the violation once.
+    /// Returns the recorded violation as an error, and clears it.
     pub(crate) fn check(&self) -> Result<()> {
         self.0.lock().take().map_or(Ok(()), |violation| Err(violation.into()))
     }

@@ -1,4 +1,4 @@
-//! Losing agents, and losing containers under an agent's hands.
+//! Tests of agent restarts, killed containers and draining.
 
 use anyhow::ensure;
 use berth_proto::ecs::v1::{ContainerInstanceStatus, TaskStopCode};
@@ -26,7 +26,7 @@ async fn an_agent_killed_and_restarted_finds_its_containers_untouched() {
         fleet.running("web", 6).await.map(drop)
     })
     .await;
-    // The same runtime ids and the same start times.
+    // The containers have the same runtime ids and start times as before.
     assert_eq!(fleet.all_containers().unwrap(), before);
     fleet.allow_disturbance();
     fleet.finish().await;
@@ -42,7 +42,7 @@ async fn an_agent_that_ends_in_order_gets_nothing_new_and_loses_nothing() {
     let before = fleet.all_containers().unwrap();
     fleet.stop(Member::Agent(0)).await;
     let instance = fleet.instance(0).to_owned();
-    // Half the time after which an agent that says nothing counts as lost.
+    // The deadline is half the heartbeat timeout, so only the agent's own shutdown notice can meet it.
     until("it has said that it ends", std::time::Duration::from_secs(5), async || {
         let instances = fleet.api().instances().await?;
         let ended = instances.iter().find(|it| it.container_instance_arn().ends_with(&instance));
@@ -115,7 +115,7 @@ async fn draining_moves_service_tasks_and_leaves_one_off_tasks() {
         let tasks = fleet.running("web", 6).await?;
         let here = tasks.iter().filter(|task| fleet.agent_of(task).is_ok_and(|agent| agent == 0)).count();
         ensure!(here == 0, "{here} tasks are still there");
-        // Those that were told to stop no longer count, and may take a moment to.
+        // Tasks that are stopping do not count as running, but their containers may take a moment to exit.
         let left = fleet.containers(0)?;
         ensure!(left.len() <= 1, "containers are still there: {left:?}");
         Ok(())

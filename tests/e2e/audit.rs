@@ -1,4 +1,4 @@
-//! The audit trail while controllers are replaced, and its page in the console.
+//! Tests of the audit trail while controllers are replaced, and of its page in the console.
 
 use anyhow::ensure;
 use berth_tests::harness::fleet::{Fleet, Member};
@@ -10,7 +10,7 @@ use crate::SOON;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/audit.py");
 
-/// Waits until the trail has the creation of exactly these clusters, each once.
+/// Waits until the audit trail records the creation of exactly these clusters, each once.
 async fn has_clusters(fleet: &Fleet, expected: &[&str]) {
     until("the trail has every event", SOON, async || {
         let events = fleet.berth_json(&["audit", "--action", "CreateCluster"]).await?;
@@ -42,7 +42,7 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
         fleet.start(controller).await;
         until("the new disk has copied the trail", SOON, async || {
             ensure!(fleet.metric(controller, "berth_audit_whole").await? > 0.0, "not yet");
-            // Until it votes, the next loss would cost the quorum.
+            // Wait until this controller votes again, or losing the next one would cost the quorum.
             crate::recovery::voters(&fleet, 3).await
         })
         .await;
@@ -59,7 +59,8 @@ async fn the_trail_is_read_with_a_warning_while_one_controller_is_new_and_anothe
     has_clusters(&fleet, &["first"]).await;
     fleet.start(Member::Controller(2)).await;
     until("three controllers vote", SOON, async || crate::recovery::voters(&fleet, 3).await).await;
-    // The second is as new as one that has just joined, and cannot complete its copy without the third.
+    // Delete the second controller's trail, as if it had just joined. It cannot complete its copy while the third is
+    // down.
     fleet.kill(Member::Controller(2));
     fleet.kill(Member::Controller(1));
     std::fs::remove_dir_all(fleet.data_dir(Member::Controller(1)).join("audit")).unwrap();

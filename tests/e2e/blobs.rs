@@ -25,11 +25,11 @@ const APP: &str = "app";
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acknowledged_push_survives_controllers_that_die_during_pushes_and_pulls() {
     let mut fleet = start(3).await;
-    // More than the buffers between a controller and a client hold.
+    // The layer is larger than the buffers between a controller and a client.
     let layer = Layer::random(1, 40 * MIB);
     let half = layer.size / 2;
 
-    // The controller that stages an upload dies: the upload is gone, and leaves nothing behind.
+    // When the controller that stages an upload dies, the upload is lost and leaves nothing behind.
     let upload = until("an upload is half done", SOON, async || {
         let upload = Client::of(&fleet, 2).begin(APP).await?;
         Client::of(&fleet, 0).append(&upload, &layer, 0..MIB).await
@@ -38,7 +38,7 @@ async fn an_acknowledged_push_survives_controllers_that_die_during_pushes_and_pu
     fleet.kill(Controller(2));
     assert!(Client::of(&fleet, 0).append(&upload, &layer, MIB..2 * MIB).await.is_err());
 
-    // Without it, any controller continues an upload and the two form a majority.
+    // With one controller down, either of the other two can continue an upload, and together they form a majority.
     until("the image is pushed", SOON, async || {
         let (first, second) = (Client::of(&fleet, 0), Client::of(&fleet, 1));
         let upload = first.append(&first.begin(APP).await?, &layer, 0..half).await?;
@@ -48,7 +48,7 @@ async fn an_acknowledged_push_survives_controllers_that_die_during_pushes_and_pu
     .await;
     assert!(file(&fleet, 0, &layer).exists() && file(&fleet, 1, &layer).exists());
 
-    // This one has no room for a copy, so it reads from a peer. That peer dies during the pull.
+    // Controller 2 has no space for a copy, so it reads from a peer. That peer dies during the pull.
     fleet.allow("this controller cannot copy all blobs");
     fleet.start_with(Controller(2), &["--blob-mib", "1"]).await;
     until("the upload is unknown", SOON, async || {
@@ -68,7 +68,7 @@ async fn an_acknowledged_push_survives_controllers_that_die_during_pushes_and_pu
     fleet.lose_disk(Controller(source));
     layer.check(download).await.unwrap();
 
-    // Its replacement fills itself.
+    // The controller that lost its disk copies the blobs from its peers when it restarts.
     fleet.start(Controller(source)).await;
     has_copy(&fleet, source, &layer).await;
     pull(&fleet, source, "1", &layer).await;
@@ -96,7 +96,7 @@ async fn damage_is_found_by_a_read_and_by_the_scrub_and_repaired_from_a_peer() {
     has_metric(&fleet, 1, "berth_blobs_repaired_total", 1).await;
     assert!(fs::read(file(&fleet, 0, &layer)).unwrap() == fs::read(file(&fleet, 1, &layer)).unwrap());
 
-    // The controller with the only copy cannot be removed.
+    // Removing the controller that has the only copy of a blob must be rejected.
     fleet.allow("this controller cannot copy all blobs");
     fleet.stop(Controller(1)).await;
     fs::remove_file(file(&fleet, 1, &layer)).unwrap();
@@ -126,7 +126,7 @@ async fn a_push_that_does_not_fit_is_rejected_and_leaves_the_disk_to_raft() {
     fleet.start(Controller(0)).await;
     create_repository(&fleet).await;
 
-    // Blobs may use three sixteenths of so small a disk, less what else is there.
+    // On so small a disk, blobs may use three sixteenths of the space, less what other data uses.
     let large = Layer::random(3, 48 * MIB);
     until("the registry says that it is full", SOON, async || {
         let error = Client::of(&fleet, 0).push_blob(APP, &large).await.expect_err("it does not fit");
@@ -181,7 +181,7 @@ async fn images_move_to_an_s3_compatible_store_and_are_swept_there() {
     let Some(weed) = require_seaweed() else { return };
     let mut fleet = start(1).await;
     let seaweed = Seaweed::spawn(&weed).unwrap();
-    // The second one needs a multipart upload.
+    // The second layer is large enough to need a multipart upload.
     let (old, new) = (Layer::random(6, MIB), Layer::random(7, 18 * MIB));
     push(&fleet, "old", &old).await;
     let bucket = seaweed.ready().await.unwrap();

@@ -1,4 +1,4 @@
-//! Deployments that move traffic, with requests under way.
+//! Tests of deployments that shift traffic (blue/green and canary), with requests in flight.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use ecs::{
 
 use super::{LATER, SOON};
 
-/// Deployments one after another.
+/// The number of consecutive blue/green deployments.
 const DEPLOYMENTS: usize = 2;
-/// Requests that tell how much a revision gets.
+/// The number of requests with which a revision's share of the traffic is measured.
 const REQUESTS: usize = 10_000;
 
 fn strategy(strategy: ecs::DeploymentStrategy) -> ecs::DeploymentConfiguration {
@@ -41,7 +41,7 @@ async fn done(fleet: &Fleet, expected: ServiceDeploymentStatus) {
     .await;
 }
 
-/// How many of these requests a revision answers.
+/// Sends `requests` requests, and returns how many of them `revision` served.
 fn answered(at: SocketAddr, revision: &str, requests: usize) -> usize {
     let (wanted, mut kept) = (format!("revision={revision}\n"), None);
     let answers = (0..requests).filter(|_| read(at, "/", &mut kept).expect("an answer").contains(&wanted));
@@ -69,7 +69,7 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
         until("its tasks get requests", SOON, async || read(at, "/", &mut None).map(drop)).await;
     }
 
-    // From one definition, unchanged: the target groups take turns.
+    // Redeploy the same task definition: each deployment must switch to the other target group.
     let client = Client::asks(at[0], "/");
     let mut groups = Vec::new();
     for _ in 0..DEPLOYMENTS {
@@ -85,7 +85,7 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     }
     assert!(groups.windows(2).all(|two| two[0] != two[1]), "{groups:?}");
 
-    // A canary, held before the second step.
+    // A canary deployment, with a hook that pauses it before each traffic shift.
     fleet.register("shop", "2", &[("REVISION", "1")]).await.expect("register");
     let hook = ecs::DeploymentLifecycleHook {
         target_type: Some(ecs::DeploymentLifecycleHookTargetType::Pause.into()),

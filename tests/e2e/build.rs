@@ -28,14 +28,14 @@ services:
   worker: {image: shop-api}
   inline: {build: {dockerfile_inline: 'FROM berth-app:2'}}";
 
-/// A developer's machine: a folder of source, and a Docker engine that is not in the cluster.
+/// A developer's machine: a source directory, and a Docker daemon that is not in the cluster.
 struct Laptop<'a> {
     fleet: &'a Fleet,
     folder: &'a Path,
     engine: Engine,
 }
 
-/// What a run of the CLI printed.
+/// The exit code and output of a CLI run.
 struct Printed {
     code: Option<i32>,
     result: String,
@@ -156,7 +156,7 @@ async fn source_becomes_running_services_and_only_changes_are_sent() {
     if !require_hosts() {
         return;
     }
-    // The spare agent never starts: its host's engine is the laptop's.
+    // The spare agent never starts: its host's Docker daemon acts as the developer's laptop.
     let fleet = Fleet::builder().controllers(1).agents(2).spare_agents(1).on_hosts();
     let fleet = fleet.controller_flag("--task-healthy-after 1s").start().await;
     let proxy = fleet.start_proxy_beside(0).await.unwrap();
@@ -186,7 +186,8 @@ async fn source_becomes_running_services_and_only_changes_are_sent() {
     fleet.finish().await;
 }
 
-/// An archive with a small layer and a large one. The large one looks compressed, so it is sent as it is.
+/// Writes an image archive with a small and a large layer. The large layer looks compressed, so it is uploaded
+/// unchanged.
 fn archive(folder: &Path) -> String {
     let layer = |size: usize| [&b"\x1f\x8b\x08"[..], &vec![7; size]].concat();
     let diff_ids = [1, 2].map(|number| format!("sha256:{number:064x}"));
@@ -221,7 +222,7 @@ async fn a_push_continues_when_its_controller_is_killed() {
     fleet.allow_disturbance();
     let archive = archive(&fleet.scratch("archive"));
     let mut push = fleet.berth_command(&["image", "push", "--archive", &archive, "big:1"]).unwrap();
-    // It needs no Docker.
+    // Pushing an archive needs no Docker, so run it with an empty `PATH`.
     let mut push = push.env("PATH", "").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (mut lines, mut notes) = (BufReader::new(push.stderr.take().unwrap()).lines(), Vec::new());
     while let Some(line) = lines.next_line().await.unwrap() {

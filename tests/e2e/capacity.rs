@@ -1,4 +1,5 @@
-//! Auto Scaling groups: machines come and go under load, through changes of the leader, and with a faulty driver.
+//! Tests of Auto Scaling groups: machines are added and removed under load, across leader changes, and with a faulty
+//! driver.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use berth_tests::harness::require_hosts;
 use berth_tests::harness::wait::until;
 use serde_json::Value;
 
-/// Several machines may have to start their container engines on a busy host.
+/// A long deadline, because several machines may have to start their Docker daemons on a busy host.
 const LONG: Duration = Duration::from_secs(240);
 
 /// Runs a `berth capacity` command that is safe to repeat, until it succeeds.
@@ -116,7 +117,7 @@ async fn no_machine_is_created_twice_or_forgotten_when_the_leader_dies_at_each_s
     let driver = fleet.test_driver();
     capacity(&fleet, "create pool --max 1 --shape small --idle 1h --drain-timeout 1h").await;
 
-    // Before and after the driver has done what it was called for.
+    // Kill the leader during a driver call, both before and after the call has taken effect.
     for (round, fault) in [Fault::PauseBefore, Fault::PauseAfter].into_iter().enumerate() {
         for (verb, size) in [("create", 1), ("delete", 0)] {
             driver.set(verb, fault);
@@ -130,7 +131,7 @@ async fn no_machine_is_created_twice_or_forgotten_when_the_leader_dies_at_each_s
         assert_eq!(driver.created().len(), round + 1, "{:?}", driver.created());
     }
 
-    // While it has not joined.
+    // Kill the leader while a machine has not joined yet.
     driver.set("create", Fault::NeverJoin);
     capacity(&fleet, "update pool --min 1 --max 1 --desired 1").await;
     let waiting = machines(&fleet, 1, "JOINING").await;
@@ -140,7 +141,7 @@ async fn no_machine_is_created_twice_or_forgotten_when_the_leader_dies_at_each_s
     machines(&fleet, 0, "").await;
     driver.clear("create");
 
-    // While it drains. Its task has nowhere to go, so the drain lasts.
+    // Kill the leader while a machine drains. Its task has no other host to move to, so the drain does not finish.
     capacity(&fleet, "update pool --max 1").await;
     fleet.register_sized("web", 100).await.unwrap();
     fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();

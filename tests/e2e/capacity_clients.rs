@@ -25,7 +25,7 @@ async fn json(fleet: &Fleet, line: &str) -> Value {
     fleet.berth_json(&words(line)).await.expect("it succeeds")
 }
 
-/// The error of a command that the cluster rejects.
+/// Runs a CLI command that the cluster must reject, and returns its error output.
 async fn rejected(fleet: &Fleet, line: &str) -> String {
     let output = fleet.berth_output(&words(line)).await.expect("the CLI runs");
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -47,7 +47,7 @@ async fn create(fleet: &Fleet) {
 
     let created = json(fleet, CREATE).await;
     assert_eq!(created["group"]["settings"]["berth:idle-seconds"], "3600");
-    // As if it had been interrupted before its last request.
+    // Detach the capacity provider, as if `capacity create` had been interrupted before its last request.
     let none =
         ecs::PutClusterCapacityProvidersRequest { cluster: Some("default".to_owned()), ..Default::default() };
     fleet.api().capacity_providers.put_cluster_capacity_providers(none).await.expect("it succeeds");
@@ -59,7 +59,7 @@ async fn create(fleet: &Fleet) {
     assert!(rejected(fleet, "capacity create pool --max 3").await.contains("other settings: --max"));
 }
 
-/// A viewer of one cluster sees only its groups, and changes nothing.
+/// Checks that a viewer of one cluster sees only that cluster's groups, and can change nothing.
 async fn view_as_others(fleet: &Fleet) {
     json(fleet, "cluster create other").await;
     for (cluster, line, is_allowed) in [
@@ -83,7 +83,7 @@ async fn view_as_others(fleet: &Fleet) {
     }
 }
 
-/// A service without any capacity option starts a machine, and its wait says so.
+/// Checks that a service without any capacity option starts a machine, and that `--wait` reports this.
 async fn first_service(fleet: &Fleet) {
     fleet.register_sized("web", 512).await.expect("it succeeds");
     fleet.test_driver().set("create", Fault::PauseBefore);

@@ -1,4 +1,4 @@
-//! A single controller, which has nobody to compare its clock with.
+//! Tests of a wrong clock on a single controller, which has no peers to compare its clock with.
 
 use anyhow::ensure;
 use berth_tests::harness::command::output;
@@ -66,7 +66,7 @@ async fn a_start_with_a_wrong_clock_deletes_nothing_and_is_undone_by_a_reset() {
     has_offset(&fleet, 0.0).await;
     fleet.berth(&["secret", "restore", "old"]).await.unwrap();
 
-    // A jump while it runs does not become cluster time.
+    // A clock jump while the controller runs does not change the cluster time.
     std::fs::write(&clock, "+30d").unwrap();
     has_offset(&fleet, 30.0 * DAY_SECONDS).await;
     std::fs::write(&clock, "+0").unwrap();

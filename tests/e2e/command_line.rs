@@ -1,4 +1,4 @@
-//! The command line against a real cluster.
+//! Tests of the `berth` CLI against a real cluster.
 
 use std::net::SocketAddr;
 
@@ -62,7 +62,7 @@ async fn a_compose_file_comes_up_with_one_command_and_changes_with_the_same() {
     if !require_hosts() {
         return;
     }
-    // One cluster at a time has the names of a host.
+    // Use a separate host, because only one installation at a time can serve a host's DNS names.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
     let port = 8088;

@@ -1,4 +1,4 @@
-//! `berth apply` against real clusters: Compose networks, ports and jobs, and the comparison with what is running.
+//! Tests of `berth apply` against real clusters: Compose networks, ports and jobs, and convergence after drift.
 
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::SOON;
 
-/// The lines of the plan that change something.
+/// Runs `berth apply`, and returns the lines of the plan that change something.
 async fn apply(fleet: &Fleet, text: &str, flags: &[&str]) -> Result<Vec<String>> {
     let arguments = [&["apply", "-f", "-", "--name", "shop", "--timeout", "2m"], flags].concat();
     let output = fleet.berth_piped(&arguments, text.as_bytes()).await?;
@@ -86,7 +86,7 @@ async fn services_reach_each_other_across_hosts_only_on_a_shared_network() {
         "127.0.0.1:8081",
     ];
     fleet.engine(0).docker(&local).unwrap();
-    // The kernel counts datagrams to closed ports.
+    // The kernel's count of UDP packets to closed ports shows whether any arrived.
     let has_datagrams = || {
         ensure!(inside(&fleet, 1, "main_db", "awk '/^Udp: [0-9]/ {print $3}' /proc/net/snmp")? != "0");
         Ok(())
@@ -133,7 +133,7 @@ async fn apply_converges_after_drift_failures_and_removed_settings() {
     converge(&manifest("a", json!({"scaling": {"min": 3, "max": 5, "memory": 60}}))).await;
     converge(&manifest("a", exposed.clone())).await;
     assert!(fleet.berth(&["service", "scaling", "shop-web"]).await.is_err());
-    // The revision is registered, and the service is not updated.
+    // This apply fails halfway: the revision is registered, but the service is not updated.
     apply(&fleet, &manifest("b", json!({"expose": {"port": 81, "at": 8000}})), &[]).await.unwrap_err();
     assert_eq!(converge(&manifest("b", exposed.clone())).await, ["~ service shop-web"]);
     for drift in [&["service", "scale", "shop-web", "0"][..], &["load-balancer", "delete", "shop-web-8000"]] {

@@ -15,7 +15,7 @@ const QUESTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/questi
 const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deployment.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
-/// Says what a page must not take for its own, as often as somebody may look.
+/// A container script that logs a `<script>` tag every second, to check that the console escapes log output.
 const SAYS_SCRIPT: &str =
     "trap exit TERM; while true; do echo \"<script>document.title='taken'</script>\"; sleep 1 & wait; done";
 

@@ -56,7 +56,8 @@ async fn controllers_join_and_leave_while_tasks_run() {
     let leaving = fleet.leader().await;
     let id = voters(&fleet).await.unwrap().id_of(fleet.controller_address(leaving));
     let request = RemoveControllerRequest { controller_id: id };
-    // The leader rejects this while it has no recent response from both others, and an election can interrupt it.
+    // Retry, because the leader rejects the removal until it has recent responses from both other controllers, and an
+    // election can interrupt it.
     until("the leader is removed", SOON, async || {
         match fleet.api().admin.remove_controller(request.clone()).await {
             // The id is unknown because an interrupted attempt succeeded. The voters are counted below.
@@ -94,7 +95,7 @@ async fn controllers_that_were_all_down_start_one_by_one_and_know_everything() {
         fleet.start(Member::Controller(controller)).await;
     }
     until("the service is as it was", SOON, async || fleet.running("web", 3).await.map(drop)).await;
-    // On a busy machine they may elect another leader once more.
+    // Retry, because on a busy machine the controllers may hold another election.
     until("it can be scaled", SOON, async || fleet.scale("web", 6).await.map(drop)).await;
     until("six tasks run", LATER, async || fleet.running("web", 6).await.map(drop)).await;
     let after = fleet.all_containers().unwrap();
@@ -103,7 +104,7 @@ async fn controllers_that_were_all_down_start_one_by_one_and_know_everything() {
     fleet.finish().await;
 }
 
-/// What nobody uses takes no memory. With the counters of the database, each would have 21 MiB more.
+/// Guards against unused allocations, such as sled's counters, which would add 21 MiB to each process.
 #[tokio::test]
 async fn an_idle_cluster_takes_little_memory() {
     if !require_docker() {

@@ -39,7 +39,7 @@ fn write(folder: &Path, path: &str, text: &str) {
     std::fs::write(path, text).expect("written");
 }
 
-/// The lines of the plan that change something.
+/// Runs `berth apply`, and returns the lines of the plan that change something.
 async fn apply(fleet: &Fleet, folder: &Path) -> Result<Vec<String>> {
     let plan = fleet.berth(&["apply", "--prune", "-f", &folder.display().to_string()]).await?;
     Ok(plan.lines().filter(|line| !line.starts_with("= ")).map(str::to_owned).collect())

@@ -1,4 +1,4 @@
-//! Berth as people install it: its package, on a Debian that has nothing else of it, by the words of the manual.
+//! Tests Berth's Debian package on a clean Debian system, following the manual's instructions.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ async fn the_package_is_installed_upgraded_and_removed_as_the_manual_says() {
     let machine = Machine::boot(&slot, &disk).await.unwrap();
     machine.copy(&package, "/opt").unwrap();
     let package = format!("/opt/{}", package.file_name().unwrap().display());
-    // What each has to show, the script says; tests/vm.sh asks the same of a machine with a kernel of its own.
+    // The script contains the assertions of each step. tests/vm.sh runs the same steps in a virtual machine with its
+    // own kernel.
     for step in [
         ["install", &package].as_slice(),
         &["upgrade"],

@@ -1,4 +1,5 @@
-//! A task definition in which many members meet that could get into each other's way, as its containers find it.
+//! Tests a task definition that combines many settings that could interfere with each other, as seen from inside its
+//! containers.
 
 use anyhow::{Context as _, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -9,7 +10,7 @@ use serde_json::json;
 
 use super::SOON;
 
-/// Prints what it was promised, one thing a line, and is healthy then.
+/// The script of the `app` container: it prints the effect of each setting, one per line, and then becomes healthy.
 const APP: &str = "
 cat /run/secrets/db; echo
 echo $FROM_FILE $OWN $DB
@@ -24,7 +25,7 @@ exec sleep 3600
 const OF_APP: &str =
     "opens-the-door\nfile own opens-the-door\nready\n77\n4096\n1024\n1000\nscratch\nRead-only\n";
 
-/// Prints what it shares with the other.
+/// The script of the `peer` container: it prints the state that it shares with the `app` container.
 const PEER: &str = "
 cat /proc/sys/net/ipv4/tcp_keepalive_time /proc/sys/kernel/msgmax
 ls /dev/shm

@@ -1,4 +1,4 @@
-//! What the first page of the README promises.
+//! Tests that the demo, the README's quick start and the tutorial work as written.
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -14,12 +14,12 @@ use berth_tests::harness::{binary, command, require_docker, require_shell_image}
 
 use super::SOON;
 
-/// What ends only when somebody has seen enough, and how long that takes here.
+/// Commands that run until the user interrupts them. The test stops them after `SEEN_ENOUGH`.
 const WITHOUT_END: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
 const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 
-/// Only one agent of a host can have the task network, and only these tests use this machine's. A file lock also excludes
-/// other test runs.
+/// Locks this machine's task network, which only one agent per host can own and only these tests use. A file lock also
+/// excludes other test runs.
 pub(super) fn lock_task_network() -> File {
     let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock")).expect("a lock file");
     lock.lock().expect("the file can be locked");
@@ -48,7 +48,7 @@ async fn the_demo_runs_twice_and_leaves_no_trace() {
         let left = Engine::local().containers(&format!("berth.container-instance={instance}")).unwrap();
         assert!(left.is_empty(), "a container is left: {left:?}");
     }
-    // Whoever answers for names sees that its agent will not come back.
+    // The DNS resolver process exits once it notices that its agent will not return.
     until("no process is left", SOON, async || {
         let processes = command::output(Command::new("ps").args(["-eo", "args"]))?;
         let left = processes.lines().find(|line| line.contains(&*dir.to_string_lossy()));
@@ -80,12 +80,12 @@ async fn run_page(page: &str) {
     reader.follow(first).expect("the first command succeeds");
     slot.remember_instances(&reader.names("berth instance list")).expect("the instances are recorded");
     for line in rest {
-        // A person who reads takes longer than a container to start.
+        // Retry each command, because the test is faster than a person and containers may still be starting.
         until(line, SOON, async || reader.follow(line)).await;
     }
 }
 
-/// The commands of a page, without those that build.
+/// Returns the `berth` and `curl` commands in a page's code blocks, which leaves out the build commands.
 fn commands(page: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(page)).expect("the page exists");
     let blocks = text.split("```").skip(1).step_by(2);
@@ -94,9 +94,9 @@ fn commands(page: &str) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-/// Somebody who types what the README says.
+/// A simulated user who types the commands of a documentation page.
 struct Reader {
-    /// A folder in which `deploy` is the repository's, and files may be left.
+    /// A scratch working directory, in which `deploy` links to the repository's `deploy` directory.
     dir: PathBuf,
 }
 
@@ -110,7 +110,7 @@ impl Reader {
         Self { dir }
     }
 
-    /// Types one line, with the newest task for `TASK` and an instance for `ID`.
+    /// Runs one command line, with the newest task in place of `TASK` and an instance in place of `ID`.
     fn follow(&self, line: &str) -> Result<()> {
         let mut line = line.to_owned();
         for (word, list) in [("TASK", "berth ps"), ("ID", "berth instance list")] {
@@ -136,9 +136,9 @@ impl Reader {
         self.type_in(&format!("{list} --output name"), None).1.lines().map(str::to_owned).collect()
     }
 
-    /// At a terminal, as a person does.
+    /// Runs a command line in a pseudo-terminal, as a user would. Returns its exit status and output.
     fn type_in(&self, line: &str, limit: Option<Duration>) -> (ExitStatus, String) {
-        // Not a pipe, which would end only with the last process that stays in the background.
+        // Capture the output in a file: a pipe would stay open until the last background process exits.
         let screen = self.dir.join("screen");
         let programs = binary::path("berth").expect("it is built");
         let programs = programs.parent().expect("it is in a folder").display().to_string();

@@ -1,4 +1,4 @@
-//! Disks that are full to the last block, and then no longer.
+//! Tests of disks that fill up completely and then get space again.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,7 +12,8 @@ use berth_tests::harness::wait::until;
 
 use super::{LATER, SOON, deploy};
 
-/// A disk of its own below a folder, with what was there. It goes with the folder of the fleet.
+/// A small tmpfs that is mounted over a directory and holds its previous contents. It is removed with the fleet's
+/// directory.
 struct SmallDisk {
     dir: PathBuf,
 }

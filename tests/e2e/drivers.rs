@@ -1,4 +1,4 @@
-//! Machine drivers by themselves: the contract check, the example, and what the `local` driver leaves behind.
+//! Tests of machine drivers in isolation: the contract check, the example driver, and the `local` driver's cleanup.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -32,7 +32,7 @@ fn printed(result: std::io::Result<Output>) -> (Option<i32>, String) {
     (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
-/// Fails if the kernel or the disk has anything of the machine `token` in `directory`, or of its network.
+/// Fails if the kernel or `directory` still has any trace of the machine `token` or of its network.
 fn nothing_is_left(directory: &Path, network: &str, token: &str) -> Result<()> {
     let mut left = Vec::new();
     let mut search = |text: String, needle: &str| {
@@ -102,7 +102,8 @@ async fn a_local_machine_survives_interrupted_calls_and_leaves_nothing() {
         ..Create::default()
     };
 
-    // Interrupted ever later, until the machine runs. Wherever that falls, the claims below hold.
+    // Interrupt the call later each time, until the machine runs. The assertions below must hold wherever the
+    // interruption falls.
     let one = request("one");
     let mut limit = Duration::from_millis(10);
     until("a create completes", LATER, async || {
@@ -150,7 +151,7 @@ async fn a_dev_cluster_adds_a_machine_and_removes_it_with_the_rest() {
     };
     slot.remember_instances(&instances().unwrap()).unwrap();
     let dev = slot.dir().join("home/dev");
-    // The machine has no use for a registry on the internet: the image is preloaded.
+    // The machine needs no access to an internet registry, because the image is preloaded.
     let file = dev.join("drivers.toml");
     let settings = "masquerade = false\nagent_flags = ['--image-pull-behavior=prefer-cached']\n";
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + settings).unwrap();
@@ -162,7 +163,8 @@ async fn a_dev_cluster_adds_a_machine_and_removes_it_with_the_rest() {
     call("capacity create extra --min 1 --max 1 --shape t3.micro --wait").unwrap();
     call("task-definition register -f deploy/demo/web.json").unwrap();
     let port = port::reserve().unwrap();
-    // A task counts only if every proxy reaches it: the computer's reaches the machine's task, and the reverse.
+    // A task counts as healthy only if every proxy reaches it, so the local proxy must reach the new machine's task,
+    // and the reverse.
     let service =
         "service create web --task-definition web --desired-count 2 --placement-constraint distinctInstance";
     call(&format!("{service} --port 8080 --expose {port} --wait")).unwrap();

@@ -1,4 +1,4 @@
-//! Commands in containers, files of them, and connections to them.
+//! Tests of exec, file copy and port forwarding into containers.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -19,10 +19,10 @@ use tokio::process::Child;
 
 use super::{SOON, deploy};
 
-/// What talks to the command line as a person at a terminal does.
+/// The script that drives a CLI through a pseudo-terminal, as a user would.
 const TERMINAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/terminal.py");
 
-/// A fleet with one task of the test application, and that task's id.
+/// Starts a fleet with one task of the test application. Returns the fleet and the task's id.
 async fn with_task(builder: berth_tests::harness::fleet::Builder) -> (Fleet, String) {
     let fleet = builder.start().await;
     deploy(&fleet, "web", 1).await;
@@ -31,7 +31,7 @@ async fn with_task(builder: berth_tests::harness::fleet::Builder) -> (Fleet, Str
     (fleet, id)
 }
 
-/// Brings a shell into the task's container.
+/// Installs a BusyBox shell in the task's container. Returns false if BusyBox is not available.
 async fn equip(fleet: &Fleet, task: &str) -> bool {
     let Some(busybox) = require_busybox() else { return false };
     let busybox = busybox.to_string_lossy().into_owned();
@@ -42,7 +42,7 @@ async fn equip(fleet: &Fleet, task: &str) -> bool {
     true
 }
 
-/// The commands that run in the container, one a line.
+/// Returns the command lines of the container's processes, one per line.
 async fn processes(fleet: &Fleet, task: &str) -> String {
     fleet.berth(&["exec", task, "--force", "--", "/bin/ps", "-o", "args"]).await.expect("a list")
 }
@@ -62,7 +62,7 @@ async fn exec_passes_input_output_and_exit_code_through_any_controller() {
     if !equip(&fleet, &id).await {
         return;
     }
-    // More than all buffers on the way together, so that both directions have to go on at once.
+    // The input exceeds all buffers along the path together, so both directions must flow at the same time.
     let piped: Vec<u8> = (0..4 << 20).map(|at: u32| at.to_le_bytes()[at as usize % 4]).collect();
     for controller in 0..3 {
         let endpoint = fleet.controller_address(controller).to_owned();
@@ -99,7 +99,7 @@ async fn a_terminal_is_one_on_both_sides_and_is_left_as_it_was() {
     fleet.finish().await;
 }
 
-/// What sessions left in a group: stream and text.
+/// Returns the events of a log group, such as exec session transcripts, as pairs of stream name and text.
 async fn transcripts(fleet: &Fleet, group: &str) -> anyhow::Result<Vec<(String, String)>> {
     let log_group_name = Some(group.to_owned());
     let request = logs::FilterLogEventsRequest { log_group_name, ..Default::default() };
@@ -166,7 +166,7 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
         assert!(first.contains(&line), "{first:?}");
     }
 
-    // Where the log of the container goes, or nowhere.
+    // With `DEFAULT` logging, sessions go to the container's own log group. With `NONE`, they are not logged.
     let options =
         [("awslogs-group", "/ecs/own"), ("awslogs-create-group", "true"), ("awslogs-region", "us-east-1")];
     fleet.register_logged("logged", &[], ecs::LogDriver::Awslogs, &options).await.expect("register");
@@ -197,7 +197,7 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
     fleet.finish().await;
 }
 
-/// A person does with a command what is to be done with it in this way.
+/// Runs `program` in a pseudo-terminal, and plays the scenario of `terminal.py` that `way` names.
 async fn at_a_terminal(way: &str, program: &std::process::Command) {
     let mut terminal = std::process::Command::new("python3");
     terminal.arg(TERMINAL).arg(way).arg(program.get_program()).args(program.get_args());
@@ -234,7 +234,7 @@ async fn the_aws_cli_gets_in_with_its_own_plugin() {
     }
     let aws = |task: &str| {
         let mut aws = aws_cli(&fleet, &python, &plugin);
-        // Where a load balancer may send who comes back.
+        // The address of another controller, where a load balancer might send a client that reconnects.
         aws.env("ELSEWHERE", fleet.aws_address_of(1));
         aws.args(["ecs", "execute-command", "--interactive", "--command", "/bin/sh -c 'exec /bin/sh'"]);
         aws.args(["--cluster", "default", "--container", "app", "--task", task]);
@@ -281,7 +281,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
         let mut lines = BufReader::new(session.stdout.take().unwrap()).lines();
         let port = loop {
             let line = lines.next_line().await.unwrap().unwrap_or_else(|| panic!("{document} ended"));
-            // `Port 40123 opened for sessionId ecs-execute-command-….`
+            // The plugin prints a line such as `Port 40123 opened for sessionId ecs-execute-command-….`
             if let Some(rest) = line.strip_prefix("Port ") {
                 break rest.split(' ').next().unwrap().parse::<u16>().unwrap();
             }
@@ -292,7 +292,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
             futures::future::try_join_all(many).await.map(drop)
         })
         .await;
-        // The plugin is its own process: both go.
+        // The plugin is a separate process, so signal the whole process group.
         let group = format!("-{}", session.id().unwrap());
         command::output(std::process::Command::new("kill").args(["-INT", "--", &group])).unwrap();
         tokio::time::timeout(SOON, session.wait()).await.expect("it ends").unwrap();
@@ -303,7 +303,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
     fleet.finish().await;
 }
 
-/// The AWS CLI, with its plugin, as the administrator of a fleet.
+/// Returns a command that runs the AWS CLI with its Session Manager plugin, as the fleet's administrator.
 fn aws_cli(fleet: &Fleet, python: &Path, plugin: &Path) -> std::process::Command {
     let mut aws = std::process::Command::new(python.with_file_name("aws"));
     let path = std::env::var("PATH").unwrap_or_default();
@@ -331,7 +331,7 @@ async fn a_command_ends_with_its_caller_and_a_caller_with_its_container() {
         Ok(())
     })
     .await;
-    // Killed, it cannot say good-bye.
+    // Kill the CLI, so that it cannot close the session cleanly.
     drop(sleeper);
     until("it ends with its caller", SOON, async || {
         ensure!(!processes(&fleet, &id).await.contains("sleep 1234"));
@@ -339,7 +339,7 @@ async fn a_command_ends_with_its_caller_and_a_caller_with_its_container() {
     })
     .await;
 
-    // Those who do not read hold up neither others nor the session of the agent.
+    // Clients that do not read their output block neither other clients nor the agent's session.
     let deaf: Vec<Child> =
         (0..8).map(|_| start(&fleet, &["exec", "--force", &id, "--", "/bin/yes"])).collect();
     until("they all print", SOON, async || {
@@ -411,7 +411,7 @@ async fn files_go_in_and_come_out_as_they_are() {
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
     std::fs::create_dir_all(tree.join("deep/er")).unwrap();
-    // Larger than what fits into all buffers on the way.
+    // The file is larger than all buffers along the path.
     let large: Vec<u8> = (0..8 << 20).map(|at: u32| (at / 7).to_le_bytes()[0]).collect();
     std::fs::write(tree.join("deep/er/large"), &large).unwrap();
     std::fs::write(tree.join("run"), "#!/bin/sh\n").unwrap();
@@ -421,7 +421,7 @@ async fn files_go_in_and_come_out_as_they_are() {
 
     let there = copy(tree.to_str().unwrap(), &format!("{id}:/srv")).await;
     assert!(there.status.success(), "{there:?}");
-    // Into a directory that is there, under its own name.
+    // A file that is copied into an existing directory keeps its name.
     let inside = copy(tree.join("run").to_str().unwrap(), &format!("{id}:/srv/deep")).await;
     assert!(inside.status.success(), "{inside:?}");
     let back = folder.path().join("back");
@@ -466,10 +466,10 @@ async fn ports_of_a_task_are_reached_from_afar() {
     for answer in futures::future::join_all(many).await {
         assert!(!answer.unwrap().is_empty());
     }
-    // Nobody listens there: the connection ends, and the others do not.
+    // A connection to a port without a listener is closed, and other connections are not affected.
     let mut refused = TcpStream::connect(addresses[1]).await.unwrap();
     assert_eq!(refused.read(&mut [0; 1]).await.unwrap_or(0), 0);
-    // What listens only on the container's own loopback is reached too.
+    // A server that listens only on the container's loopback interface is reachable too.
     let serving = ["exec", "--force", &id, "--", "/bin/httpd", "-f", "-p", "127.0.0.1:7001"];
     let _inside = start(&fleet, &serving);
     until("it is served", SOON, async || {
@@ -481,7 +481,7 @@ async fn ports_of_a_task_are_reached_from_afar() {
         Ok(())
     })
     .await;
-    // One that answers only when it has heard that there is no more.
+    // Half-close is forwarded: this server responds only after the client has finished sending.
     let counting = ["exec", "--force", &id, "--", "/bin/nc", "-ll", "-p", "7002", "-e", "/bin/wc", "-c"];
     let _inside = start(&fleet, &counting);
     for length in [1, 4 << 20] {

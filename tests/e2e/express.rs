@@ -1,4 +1,4 @@
-//! Web services that somebody brings up with an image and a port.
+//! Tests of express services: web services that a user deploys with only an image and a port.
 
 use anyhow::{Result, ensure};
 use berth_tests::harness::fleet::{Fleet, Member};
@@ -7,7 +7,7 @@ use berth_tests::harness::wait::until;
 
 use super::{LATER, SOON};
 
-/// What a browser on the host of the proxy gets.
+/// Fetches a URL from the proxy's host, as a browser there would.
 fn get(fleet: &Fleet, url: &str) -> Result<String> {
     let host = url.trim_start_matches("http://");
     let resolve = format!("{host}:80:127.0.0.1");

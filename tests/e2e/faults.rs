@@ -1,4 +1,4 @@
-//! Faults that tasks inject into their own network, from inside.
+//! Tests of the network faults that a task injects into its own network through the task endpoint.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use super::SOON;
 
-/// Where there is no netem, an agent does not offer what is tested here of the rest.
+/// Declares the fault injection capability, which an agent does not offer without netem, so that the faults that need
+/// no netem can still be tested.
 const DECLARED: &str = "--attribute=ecs.capability.fault-injection=declared";
 
-/// Prints how many milliseconds a connection took to come about.
+/// A Python script that prints how many milliseconds it took to open a connection.
 const CONNECT: &str = "
 import socket, sys, time
 begin = time.monotonic()
@@ -22,7 +23,7 @@ socket.create_connection((sys.argv[1], int(sys.argv[2])), 5).close()
 print(int((time.monotonic() - begin) * 1000))
 ";
 
-/// What a container at this address is answered when it asks the endpoint of its task, over port 8080.
+/// Makes the container at `address` (port 8080) call its task endpoint. Returns the status and the JSON body.
 fn ask(fleet: &Fleet, address: &str, question: &str) -> Result<(u16, Value)> {
     let url = format!("http://{address}:8080/ask?{question}");
     let line = ["curl", "--silent", "--show-error", "--fail", "--globoff", "--max-time", "15", &url];
@@ -32,7 +33,7 @@ fn ask(fleet: &Fleet, address: &str, question: &str) -> Result<(u16, Value)> {
     Ok((status, serde_json::from_str(body).with_context(|| answer.clone())?))
 }
 
-/// Asks for a fault: the status, and what is said.
+/// Calls the fault injection API from a task. Returns the HTTP status, and the response's `Status` or `Error`.
 fn inject(fleet: &Fleet, address: &str, path: &str, body: &Value) -> (u16, String) {
     let question = format!("at=ECS_AGENT_URI&method=POST&path=/fault/v1/{path}&body={body}");
     let (status, said) = ask(fleet, address, &question).expect("answered");
@@ -48,7 +49,7 @@ fn said(status: u16, text: &str) -> (u16, String) {
     (status, text.to_owned())
 }
 
-/// How long a task takes to reach a port.
+/// Returns how long a task takes to connect to a port.
 fn connect(fleet: &Fleet, from: &ecs::Task, address: &str, port: u16) -> Result<Duration> {
     let took = fleet.in_task(from, &["python3", "-c", CONNECT, address, &port.to_string()])?;
     Ok(Duration::from_millis(took.trim().parse()?))
@@ -61,7 +62,7 @@ async fn start(fleet: &Fleet, family: &str) -> (ecs::Task, String) {
     (task, address)
 }
 
-/// A task that may have faults, one that may not, and their addresses.
+/// Starts a task with fault injection enabled and a task without it. Returns both with their addresses.
 async fn two_tasks(fleet: &Fleet) -> [(ecs::Task, String); 2] {
     fleet.register_faulty("faulty", ecs::NetworkMode::Awsvpc).await.expect("register");
     fleet.register_addressed("plain", &[]).await.expect("register");
@@ -136,7 +137,7 @@ async fn a_fault_in_the_network_of_a_host_neither_cuts_off_its_agent_nor_outlive
     };
     assert_eq!(faults(&fleet), 1);
 
-    // A new session, and word of the task's end over it.
+    // Restart the agent: despite the fault, it must open a new session and receive the task's stop over it.
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
     let request = ecs::StopTaskRequest { task: Some(arn), ..Default::default() };

@@ -1,4 +1,4 @@
-//! What the agent puts into containers as files: secrets, and what FireLens needs.
+//! Tests of the files that the agent mounts into containers: secrets and the FireLens configuration.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ fn container(name: &str) -> ecs::ContainerDefinition {
     }
 }
 
-/// The engine's id of a container.
+/// Returns the Docker id of the container with this name.
 fn id_of(fleet: &Fleet, name: &str) -> String {
     let wanted = |labels: &BTreeMap<String, String>| {
         labels.get("com.amazonaws.ecs.container-name").is_some_and(|found| found == name)
@@ -64,7 +64,7 @@ async fn a_secret_whose_name_is_a_path_is_a_file_in_memory_and_nowhere_else() {
     if !require_docker() || !require_shell_image() {
         return;
     }
-    // It is looked for what may go every second.
+    // With this short cleanup wait, the agent checks every second for what it can remove.
     let fleet =
         Fleet::builder().controllers(1).agents(1).agent_flag("--container-cleanup-wait 5s").start().await;
     fleet.berth(&["parameter", "put", "db", "opens-the-door"]).await.unwrap();
@@ -125,7 +125,7 @@ async fn the_router_of_a_task_gets_the_logs_of_the_others_with_all_that_it_needs
         r#type: Some(ecs::FirelensConfigurationType::Fluentbit.into()),
         options: text(&[]),
     });
-    // The router comes last, and is there first for whoever it hears.
+    // The log router is listed last, but must start before the containers whose logs it receives.
     let arn = run(&fleet, vec![web, container("sidecar"), router]).await;
 
     let task = arn.rsplit('/').next().unwrap();

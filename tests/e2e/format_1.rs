@@ -1,7 +1,7 @@
-//! What was stored and used at commit 4e39740, format 1, opens and works today.
+//! Data, flags and field numbers of commit 4e39740, format 1, still work.
 //!
-//! `stored.tar.gz` has the data of a controller of then with its keys, and the files beside it what `berth` said of them, what could be typed, and
-//! the numbers of the schema. None of them is ever changed.
+//! `stored.tar.gz` has a controller's data and keys from that commit. The files beside it have the output of `berth`
+//! for that data, the help texts, and the schema's field numbers. Never change them.
 
 use berth_tests::harness::fleet::Fleet;
 

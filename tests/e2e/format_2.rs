@@ -34,7 +34,7 @@ async fn stored_data_opens() {
     FORMAT.check_cli_output(&fleet).await;
     FORMAT.check_aws_responses(&python, &fleet);
 
-    // The agent is the same instance, and reports that the container of its recorded task is gone.
+    // The agent registers as the same instance, and reports that the container of its recorded task does not exist.
     fleet.berth(&["service", "scale", "web", "0"]).await.unwrap();
     unpack(&archive, "agent", &fleet.data_dir(Member::Agent(0))).unwrap();
     fleet.join(0).await;

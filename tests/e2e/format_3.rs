@@ -38,7 +38,7 @@ async fn stored_data_opens() {
     FORMAT.check_command(&fleet, "second-volumes.json", &["volume", "list", "--region", "eu-west-1"]).await;
     FORMAT.check_command(&fleet, "runs.json", &["schedule", "history", "yearly"]).await;
 
-    // The agent is the same instance, and reports that the container of its recorded task is gone.
+    // The agent registers as the same instance, and reports that the container of its recorded task does not exist.
     fleet.berth(&["service", "scale", "web", "0"]).await.unwrap();
     unpack(&archive, "agent", &fleet.data_dir(Member::Agent(0))).unwrap();
     fleet.join(0).await;

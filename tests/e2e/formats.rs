@@ -1,4 +1,4 @@
-//! Checks that the tests of all earlier formats share.
+//! The compatibility checks that the tests of all earlier storage formats share.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::SOON;
 
-/// What was asked then.
+/// The CLI commands whose output was recorded, each with its fixture file.
 const ASKED: [(&str, &[&str]); 6] = [
     ("task-definition.json", &["task-definition", "describe", "web:1"]),
     ("parameter.json", &["parameter", "get", "/prod/db"]),
@@ -23,7 +23,7 @@ const ASKED: [(&str, &[&str]); 6] = [
     ("clusters.json", &["cluster", "list"]),
 ];
 
-/// Members that say how things are now.
+/// The fields that describe live state, which are not compared with the recording.
 const OF_NOW: [&str; 8] = [
     "events",
     "runningCount",
@@ -35,16 +35,16 @@ const OF_NOW: [&str; 8] = [
     "updatedAt",
 ];
 
-/// Set for the process that runs at the time of the recording.
+/// The environment variable that marks a test process whose clock is set back to the time of the recording.
 pub(crate) const REWOUND: &str = "BERTH_TEST_CLOCK_REWOUND";
 
-/// The name of a format's folder in `tests/fixtures`.
+/// An earlier storage format, identified by its directory in `tests/fixtures`.
 pub(crate) struct Format(pub(crate) &'static str);
 
 // === impl Format ===
 
 impl Format {
-    /// The CLI still prints everything that it printed for this data.
+    /// Checks that the CLI's output still contains everything that was recorded for this data.
     pub(crate) async fn check_cli_output(&self, fleet: &Fleet) {
         until("it serves", SOON, async || fleet.api().cluster().await.map(drop)).await;
         for (name, asked) in ASKED {
@@ -52,12 +52,12 @@ impl Format {
         }
     }
 
-    /// The command still prints everything in the file `name`.
+    /// Checks that a command's output still contains everything in the fixture `name`.
     pub(crate) async fn check_command(&self, fleet: &Fleet, name: &str, arguments: &[&str]) {
         self.check_json(name, &fleet.berth_json(arguments).await.expect("the command succeeds"));
     }
 
-    /// The format's `queries.py` still prints everything in `aws.json`.
+    /// Checks that the output of the format's `queries.py` still contains everything in `aws.json`.
     pub(crate) fn check_aws_responses(&self, python: &Path, fleet: &Fleet) {
         let mut command = Command::new(python);
         command.arg(root().join("tests/e2e").join(self.0.replace('-', "_")).join("queries.py"));
@@ -74,7 +74,8 @@ impl Format {
         self.check_json("aws.json", &serde_json::from_str(&printed).expect("it prints JSON"));
     }
 
-    /// Metrics and certificates expire, so the test and its child processes run with their clocks set back.
+    /// Reruns `test` with its clock, and those of its child processes, set back to the time of the recording, because
+    /// metrics and certificates expire.
     pub(crate) fn rerun_after_the_recording(&self, test: &str) {
         let recorded_at: i64 = self.text("recorded-at").trim().parse().expect("a Unix time");
         let mut command = Command::new("faketime");
@@ -89,7 +90,7 @@ impl Format {
         lacks_nothing(name, &then, now).expect("nothing is lost");
     }
 
-    /// The binaries still have every flag and environment variable.
+    /// Checks that the binaries still have every recorded flag and environment variable.
     pub(crate) fn check_flags(&self, programs: &[&str]) {
         for program in programs {
             let help = Command::new(binary::path(program).expect("it is built")).arg("--help").output();
@@ -100,7 +101,7 @@ impl Format {
         }
     }
 
-    /// The schema still has every field number: old clients send them, and they are on disk.
+    /// Checks that the schema still has every recorded field number: old clients send them, and they are on disk.
     pub(crate) fn check_field_numbers(&self) {
         let lock = std::fs::read_to_string(root().join("tests/tidy/proto.lock")).expect("it is checked in");
         let now: BTreeSet<&str> = lock.lines().collect();
@@ -118,7 +119,7 @@ impl Format {
     }
 }
 
-/// Every member of `then` is in `now`, with its value.
+/// Checks that every field of `then` is in `now` with the same value, except the fields of live state.
 fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
@@ -137,7 +138,7 @@ fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Flags and variables of the environment in a help text.
+/// Returns the flags and environment variables that a help text mentions.
 fn words(help: &str) -> BTreeSet<String> {
     let is_word =
         |word: &&str| word.starts_with("--") || word.starts_with("BERTH_") || word.starts_with("OTEL_");

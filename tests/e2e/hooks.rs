@@ -1,4 +1,4 @@
-//! What gates a deployment from outside: a URL, a person.
+//! Tests of deployment lifecycle hooks that wait for a URL or for a person.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::SOON;
 use super::rollback::ended;
 
-/// Somebody's server, which agrees once it is told to.
+/// A hook server that responds with `IN_PROGRESS` until the test opens the gate, and then with `SUCCEEDED`.
 #[derive(Clone, Default)]
 struct Gate {
     opened: Arc<Mutex<bool>>,
@@ -28,7 +28,7 @@ struct Gate {
 }
 
 impl Gate {
-    /// Serves until the set is dropped; its URL.
+    /// Starts the server and returns its URL. It runs until `tasks` is dropped.
     async fn start(&self, tasks: &mut JoinSet<()>) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}/may-i", listener.local_addr()?);
@@ -67,7 +67,7 @@ impl Gate {
     }
 }
 
-/// The hook that holds up the newest deployment, once it waits for somebody.
+/// Returns the newest deployment's ARN and the id of its hook. Fails unless that hook is awaiting an action.
 async fn waiting(fleet: &Fleet, service: &str) -> Result<(String, String)> {
     let newest = fleet.service_deployments(service).await?.into_iter().next().context("none")?;
     let hook = newest.lifecycle_hook_details.first().context("no hook yet")?;

@@ -1,4 +1,4 @@
-//! Losing whole hosts: cables and power.
+//! Tests of losing whole hosts through network and power failures.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use berth_tests::harness::wait::{throughout, until};
 
 use super::{LATER, SOON, deploy};
 
-/// What everybody waits for who waits until a service is stable: AWS's waiters, Terraform, `berth service wait`.
+/// Checks that the service is stable, by the condition that AWS's waiters, Terraform and `berth service wait` use.
 async fn is_stable(fleet: &Fleet) -> anyhow::Result<()> {
     let service = fleet.api().service("web").await?;
     let (running, desired) = (service.running_count(), service.desired_count());
@@ -40,7 +40,7 @@ async fn a_lost_host_is_replaced_and_stops_what_is_superfluous_when_it_is_back()
     })
     .await;
     assert_eq!(fleet.instances_declared_lost(), 1);
-    // Nobody could tell the lost host: its containers go on.
+    // The lost host cannot receive a stop request, so its containers keep running.
     assert_eq!(fleet.containers(0).unwrap().len(), 2);
     fleet.heal(lost);
     until("the host is back and stopped what is not wanted any more", LATER, async || {
@@ -112,7 +112,7 @@ async fn a_container_engine_that_goes_away_and_comes_back_costs_no_task_elsewher
         fleet.running("web", 4).await.map(drop)
     })
     .await;
-    // This engine ends the containers that it finds when it starts.
+    // When it starts, this Docker daemon stops the containers that were left running.
     fleet.restart_engine(0).await;
     until("four tasks run again, and nothing else", LATER, async || {
         fleet.running("web", 4).await?;

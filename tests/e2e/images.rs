@@ -1,4 +1,4 @@
-//! Which image runs, when the registry's tag moves.
+//! Tests of image pulls, including which image runs when a registry's tag is moved.
 
 use anyhow::{Context as _, ensure};
 use berth_process::entropy::Entropy;
@@ -102,7 +102,8 @@ async fn a_deployment_fetches_its_image_before_its_tasks_have_a_place() {
     fleet.finish().await;
 }
 
-/// A registry that is gone costs nothing that already ran somewhere: the revision names what it runs by its digest.
+/// A service can still start tasks on hosts that have its image while the registry is down, because its revision pins
+/// the image by digest.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_outlives_its_registry() {
     let Some(program) = require_registry().filter(|_| require_docker()) else { return };
@@ -122,7 +123,7 @@ async fn a_service_outlives_its_registry() {
     fleet.finish().await;
 }
 
-/// An image that nothing else is, under this name in the registry alone.
+/// Builds a unique image and pushes it under `name`, so that only the registry has it under that name.
 fn push_new(registry: &Registry, name: &str) {
     let engine = Engine::local();
     let container = engine.docker(&["create", "berth-app:1"]).expect("the image is there");
@@ -145,7 +146,7 @@ async fn what_a_tag_meant_before_leaves_the_host_once_nothing_runs_it() {
     for _ in 0..2 {
         push_new(&registry, "app:latest");
         if let Some((_, before)) = runs.last() {
-            // The push was of the same engine, and took the name away that the agent had brought.
+            // Restore the local tag that the agent had pulled: the push used the same Docker daemon and removed it.
             Engine::local().docker(&["tag", before.trim(), &image]).unwrap();
         }
         let arn = fleet.start_task_on("web", 0).await.unwrap();
@@ -200,7 +201,8 @@ async fn an_image_of_a_private_registry_is_pulled_with_the_credentials_of_its_de
         })
         .await;
     }
-    // In the form that Docker reads beside that of `docker login`.
+    // Give the host credentials as `username` and `password`, which Docker reads as well as the form that
+    // `docker login` writes.
     let of_host = registry.reference("app:of-host");
     let auths = json!({ of_host.split('/').next().unwrap(): { "username": username, "password": password } });
     let config = json!({ "auths": auths }).to_string();
@@ -243,7 +245,7 @@ async fn register_private(fleet: &Fleet, family: &str, image: &str, secret: Opti
     fleet.api().task_definitions.register_task_definition(request).await.expect("registered");
 }
 
-/// The digests of the images that tasks run.
+/// Returns the digests of the images that these tasks run.
 fn digests(tasks: &[ecs::Task]) -> std::collections::BTreeSet<String> {
     let containers = tasks.iter().flat_map(|task| &task.containers);
     containers.map(|container| container.image_digest().to_owned()).collect()

@@ -1,5 +1,5 @@
-//! The SDK for Rust as anybody sets it up, but for its connection: the endpoint of a test has no TLS, and the SDK's own
-//! connectors bring one, or change the features of what the rest is built with.
+//! Sets up the AWS SDK for Rust as usual, except for its HTTP connector: test endpoints have no TLS, and the SDK's own
+//! connectors add a TLS library or change the Cargo features of shared dependencies.
 
 use aws_sdk_ecs::Client;
 use aws_sdk_ecs::config::{BehaviorVersion, Config, Credentials, Region, SharedHttpClient};
@@ -15,7 +15,7 @@ use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector as Tcp;
 use hyper_util::rt::TokioExecutor;
 
-/// The SDK's client of a fleet, with the administrator's key.
+/// Returns an ECS client for a test fleet, with the administrator's access key.
 pub(super) fn client(fleet: &Fleet) -> Client {
     let key = fleet.admin_key();
     let credentials =
@@ -35,7 +35,7 @@ fn plain() -> SharedHttpClient {
     http_client_fn(move |_, _| connector.clone())
 }
 
-/// HTTP without TLS.
+/// An SDK connector for HTTP without TLS.
 #[derive(Clone, Debug)]
 struct Plain(HttpClient<Tcp, SdkBody>);
 

@@ -1,16 +1,16 @@
-//! Asking somebody else over HTTP, as whatever runs in a container asks the endpoint of its task.
+//! An HTTP client with which the test application calls other servers, such as its task endpoint.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Where clients of AWS put a relative address.
+/// The base URL that AWS clients use for a relative container credentials URI.
 const STANDARD: &str = "http://169.254.170.2";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Carries out `/ask?at=VARIABLE&path=…&method=…&body=…`: asks what the variable names, and gives the whole answer. A
-/// body stands last, for it may have anything in it.
+/// Serves `/ask?at=VARIABLE&path=…&method=…&body=…`: sends a request to the URL in that environment variable, and
+/// returns the raw response. `body` must come last, because it may contain any character.
 pub(crate) fn ask(query: &str) -> io::Result<String> {
     let (query, body) = query.split_once("&body=").unwrap_or((query, ""));
     let parameters: BTreeMap<&str, &str> = query.split('&').filter_map(|pair| pair.split_once('=')).collect();

@@ -1,16 +1,17 @@
-//! Calls of gRPC: whatever is sent in one comes back in it, and it ends well. HTTP/2 in the clear, as far as that takes.
+//! A gRPC echo server: every call gets its messages back and ends with status OK. It implements only as much cleartext
+//! HTTP/2 as that needs.
 //!
-//! What the head of a call says makes no difference here, so nobody has to unpack it. Source: RFC 9113.
+//! Request headers make no difference here, so they are not decoded. Source: RFC 9113.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// How every connection begins, and how one does that is not of HTTP/1.
+/// The HTTP/2 connection preface, which distinguishes an HTTP/2 connection from HTTP/1.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// How often it is looked whether the server is to end.
+/// How often an idle connection checks whether the server is shutting down.
 const LOOK: Duration = Duration::from_millis(100);
 
 const BODY: u8 = 0;
@@ -21,13 +22,13 @@ const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
-/// Flags. The first means another thing in each kind of frame that has it.
+/// HTTP/2 frame flags. The meaning of the lowest bit depends on the frame type.
 const END_STREAM: u8 = 1;
 const ACKNOWLEDGED: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
 
-/// `:status: 200` and `content-type: application/grpc`, by their numbers in the table that both sides know.
+/// `:status: 200` and `content-type: application/grpc`, encoded with indexes into HPACK's static table.
 const HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
 const TRAILERS: &[u8] = b"\x00\x0bgrpc-status\x010";
 
@@ -38,13 +39,13 @@ struct Frame {
     payload: Vec<u8>,
 }
 
-/// Whether a client begins so.
+/// Whether the connection starts with the HTTP/2 preface.
 pub(crate) fn is_one(connection: &TcpStream) -> bool {
     let mut begin = [0; 3];
     matches!(connection.peek(&mut begin), Ok(3)) && PREFACE.starts_with(&begin)
 }
 
-/// Answers until the client leaves, or until the server is to end and no call is under way.
+/// Serves gRPC calls until the client disconnects, or until the server is shutting down and no call is in progress.
 pub(crate) fn serve(mut connection: &TcpStream, is_ending: impl Fn() -> bool) -> io::Result<()> {
     connection.read_exact(&mut [0; PREFACE.len()])?;
     send(connection, (SETTINGS, 0, 0), &[])?;

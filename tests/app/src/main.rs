@@ -1,8 +1,8 @@
 //! The web server that the demo and the tests deploy.
 //!
-//! One static file in an image of nothing else. What it does is set by its environment (see [`settings`]), so
-//! that one image can play a good service, a slow one, a crashing one and one that will not stop. It knows
-//! nothing of Berth: it is the user's side of every test.
+//! It is one static binary in an otherwise empty image. Environment variables control its behaviour (see [`settings`]),
+//! so that one image can act as a healthy service, a slow one, a crashing one and one that will not stop. It knows
+//! nothing of Berth: it plays the user's application in every test.
 #![forbid(unsafe_code)]
 
 mod ask;
@@ -36,7 +36,8 @@ fn main() -> ExitCode {
 }
 
 fn run(settings: Arc<Settings>) -> ExitCode {
-    // Before anything slow: PID 1 of a container does not even get a signal that it has no handler for.
+    // Install the handlers before any slow work: PID 1 of a container does not receive signals that it has no handler
+    // for.
     let mut signals = match Signals::new([SIGTERM, SIGINT]) {
         Ok(signals) => signals,
         Err(error) => {
@@ -60,7 +61,7 @@ fn run(settings: Arc<Settings>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Prints what is written to a socket, connection by connection, as far as it is text.
+/// Listens on a Unix socket, and prints what each connection sends, as text.
 fn print_from(path: &str) {
     let listener = match UnixListener::bind(path) {
         Ok(listener) => listener,
@@ -76,7 +77,7 @@ fn print_from(path: &str) {
     }
 }
 
-/// Everything the settings ask for, from the first line printed to the end of a process that ends by itself.
+/// Runs the configured behaviour: prints log lines, allocates memory, waits, and then serves or exits.
 fn live(server: &Server) {
     let settings = server.settings();
     let padding = ".".repeat(settings.log_padding);
@@ -106,7 +107,7 @@ fn live(server: &Server) {
     drop(hog);
 }
 
-/// Memory that is really used: a page that was never written costs nothing.
+/// Allocates memory and writes to every page, because untouched pages do not count as used.
 fn take_memory(mib: usize) -> Vec<u8> {
     const PAGE_BYTES: usize = 4096;
     let mut memory = vec![0_u8; mib * 1024 * 1024];

@@ -1,9 +1,13 @@
-//! The HTTP side: one thread a connection, one request each.
+//! The test application's HTTP server, with one thread per connection and one request per connection.
 //!
-//! `/` says who answers, `/healthz` is 200 while it serves and 503 while it drains, `/slow?ms=N` answers after a
-//! while, `/busy?ms=N` after as much work, `/ask` passes a question on to the endpoint of its task, `/echo` becomes a connection on which everything comes back. Calls of gRPC
-//! are answered with what they say (see `calls`). Requests in flight are always finished: a client that sees one broken has found a fault of the
-//! scheduler, not of this server.
+//! * `/` returns the server's revision, host name and task environment.
+//! * `/healthz` returns 200 while the server is serving, and 503 while it drains.
+//! * `/slow?ms=N` responds after a delay, and `/busy?ms=N` after using that much CPU time.
+//! * `/ask` forwards a request to the task endpoint.
+//! * `/echo` upgrades to a connection that echoes all bytes.
+//!
+//! gRPC calls are echoed too. Requests in flight are always finished, so a client that sees a broken request has found
+//! a bug in the scheduler, not in this server.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -20,7 +24,7 @@ use crate::{calls, say};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: u64 = 16 * 1024;
 
-/// A cheap handle; all clones are one server.
+/// A handle to the HTTP server. Clones are cheap and share its state.
 #[derive(Clone)]
 pub(crate) struct Server {
     settings: Arc<Settings>,
@@ -28,7 +32,7 @@ pub(crate) struct Server {
     in_flight: Arc<AtomicUsize>,
 }
 
-/// What `--check` does: a container health check for an image without a shell.
+/// Implements `--check`: a container health check for an image without a shell.
 pub(crate) fn check(port: u16) -> ExitCode {
     match get(port, "/healthz") {
         Ok(answer) if answer.starts_with("HTTP/1.1 200") => ExitCode::SUCCESS,
@@ -47,7 +51,7 @@ impl Server {
         &self.settings
     }
 
-    /// Answers until the process ends.
+    /// Accepts and serves connections until the process exits.
     pub(crate) fn serve(&self) -> io::Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, self.settings.port))?;
         say(&format!("serving revision {:?} on port {}", self.settings.revision, self.settings.port));
@@ -56,7 +60,7 @@ impl Server {
             let connection = connection?;
             self.in_flight.fetch_add(1, Ordering::SeqCst);
             thread::spawn(move || {
-                // A client that hung up is its own affair.
+                // Ignore errors, such as a client that disconnected.
                 let _ = server.answer(&connection);
                 server.in_flight.fetch_sub(1, Ordering::SeqCst);
             });
@@ -64,7 +68,7 @@ impl Server {
         Ok(())
     }
 
-    /// Unhealthy from now on; returns when the drain time is over and the last request answered.
+    /// Starts failing health checks, and returns when the drain time has passed and the last request has finished.
     pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         thread::sleep(self.settings.drain);
@@ -107,7 +111,8 @@ impl Server {
         }
     }
 
-    /// Who answers, as `name=value` lines: what the scheduler told the container included.
+    /// Returns `name=value` lines that identify this server, including the environment variables that the scheduler
+    /// set.
     fn identity(&self) -> String {
         let mut lines = vec![
             format!("revision={}", self.settings.revision),
@@ -135,7 +140,8 @@ fn work(time: Duration) {
     }
 }
 
-/// The target of a request, with all the rest of it read: closing a socket with bytes unread resets it.
+/// Reads a whole HTTP request and returns its path and query. The rest is read too, because closing a socket with
+/// unread bytes resets the connection.
 fn read_target(connection: &TcpStream) -> io::Result<String> {
     let mut request = BufReader::new(connection.take(REQUEST_BYTES_MAX));
     let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
@@ -182,7 +188,7 @@ mod tests {
     use super::*;
 
     fn serve(variables: &[(&str, String)]) -> (Server, u16) {
-        // Taken and given back: the server binds it a moment later.
+        // Find a free port by binding and releasing it. The server binds it a moment later.
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
         let variable = |name: &str| match name {
             "PORT" => Some(port.to_string()),

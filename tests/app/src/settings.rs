@@ -1,23 +1,23 @@
-//! What the environment asks of the process. Every variable is optional.
+//! The test application's settings, read from environment variables. Every variable is optional.
 //!
 //! | Variable | Meaning |
 //! |---|---|
-//! | `PORT` | where it serves; 8080 |
-//! | `REVISION` | a text that every answer carries |
-//! | `START_DELAY_MS` | how long it takes until it serves |
-//! | `DRAIN_MS` | how long it goes on answering after SIGTERM |
-//! | `IGNORE_TERM` | not empty: SIGTERM is ignored |
-//! | `LOG_LINES` | lines to print at start: `line 1`, `line 2`, … |
-//! | `LOG_PADDING` | dots at the end of each of them |
+//! | `PORT` | the port to listen on; 8080 by default |
+//! | `REVISION` | a string that identifies this version in responses |
+//! | `START_DELAY_MS` | the delay before the server starts listening |
+//! | `DRAIN_MS` | how long the server keeps responding after SIGTERM |
+//! | `IGNORE_TERM` | if not empty, SIGTERM is ignored |
+//! | `LOG_LINES` | the number of lines to print at start: `line 1`, `line 2`, … |
+//! | `LOG_PADDING` | the number of dots at the end of each line |
 //! | `EXIT_CODE` | alone: print, then exit with this code; with `CRASH_AFTER_MS`: the code to crash with |
-//! | `CRASH_AFTER_MS` | serve this long, then exit, with 1 unless `EXIT_CODE` says otherwise |
-//! | `LISTEN_AT` | a Unix socket: what arrives at it is printed |
-//! | `MEMORY_HOG_MIB` | memory to fill at start |
+//! | `CRASH_AFTER_MS` | serve this long, then exit with `EXIT_CODE`, or 1 by default |
+//! | `LISTEN_AT` | the path of a Unix socket whose input is printed |
+//! | `MEMORY_HOG_MIB` | the memory to fill at start |
 
 use std::str::FromStr;
 use std::time::Duration;
 
-/// See the table above.
+/// The test application's settings. The module documentation lists the environment variable for each field.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) port: u16,
@@ -54,7 +54,7 @@ impl Settings {
         })
     }
 
-    /// The exit code of a process that does not serve at all.
+    /// Returns the exit code if the process should exit without serving.
     pub(crate) fn exits_at_once(&self) -> Option<i32> {
         if self.crash_after.is_none() { self.exit_code } else { None }
     }

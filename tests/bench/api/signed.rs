@@ -1,4 +1,4 @@
-//! One connection that signs its requests as AWS clients do.
+//! An HTTP connection that signs its requests with SigV4, as AWS clients do.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 const TARGET: &str = "AmazonEC2ContainerServiceV20141113";
 
-/// See the module. Connects with its first call.
+/// A connection to the ECS API that signs its requests. It connects on the first call.
 pub(super) struct Connection {
     address: String,
     key: Arc<AccessKey>,
@@ -28,7 +28,7 @@ impl Connection {
         Self { address: address.to_owned(), key, stream: None }
     }
 
-    /// Calls an operation, and reads its answer to the end.
+    /// Calls an operation, and reads the whole response.
     pub(super) async fn call(&mut self, operation: &str, body: &str) -> Result<()> {
         let request = self.request(operation, body)?;
         if self.stream.is_none() {

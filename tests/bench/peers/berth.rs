@@ -85,7 +85,7 @@ impl System for Berth {
 
     async fn create(&self, host: usize, service: Service<'_>) -> Result<()> {
         self.register(host, service).await?;
-        // The defaults are 100 and 200 percent, and tasks that are spread over the instances.
+        // Use the defaults: healthy percentages of 100 and 200, and tasks spread over the instances.
         let request = ecs::CreateServiceRequest {
             service_name: Some(service.name.to_owned()),
             task_definition: Some(service.name.to_owned()),
@@ -126,7 +126,7 @@ impl System for Berth {
     }
 }
 
-/// `role` is `controller` or `agent`.
+/// Starts a Berth process on a host. `role` is `controller` or `agent`.
 async fn start_daemon(site: &Site, host: usize, role: &str, mut flags: Vec<String>) -> Result<Daemon> {
     let name = format!("{role}-{host}");
     let dir = site.dir(&name)?;

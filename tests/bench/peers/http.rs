@@ -38,7 +38,7 @@ impl Endpoint {
         self.send(Method::DELETE, path, String::new()).await.map(drop)
     }
 
-    /// An empty response is `null`.
+    /// Sends a request and parses the JSON response. An empty response becomes `null`.
     async fn send(&self, method: Method, path: &str, body: String) -> Result<Value> {
         let what = format!("{method} {path}");
         let request = self.client.request(method, format!("{}{path}", self.base));
@@ -51,7 +51,7 @@ impl Endpoint {
     }
 }
 
-/// The elements of a JSON array.
+/// Iterates over the elements of a JSON array.
 pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }

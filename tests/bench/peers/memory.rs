@@ -1,8 +1,9 @@
-//! The memory of all processes on the hosts, whoever started them.
+//! Measures the memory of all processes on the hosts, regardless of which process started them.
 //!
-//! Swarm runs inside dockerd, and Nomad starts two processes for each task. So every system is charged the same way: with
-//! what the hosts use beyond their idle engines. Containers, their shims and their port proxies are left out, because
-//! they are the same for all. Only anonymous memory counts: the pages of programs are shared between these hosts.
+//! Swarm runs inside dockerd, and Nomad starts two processes for each task. So every system is charged the same way:
+//! with what the hosts use beyond their idle Docker daemons. Containers, their shims and their port proxies are left
+//! out, because they are the same for all. Only anonymous memory counts: the pages of binaries are shared between these
+//! hosts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,13 +14,15 @@ use berth_tests::harness::daemon::Place;
 use super::pause;
 use super::site::{HOSTS, Site};
 
-/// Docker's processes for each container, and the harness's own, as the kernel shortens their names.
+/// The processes that are not counted: Docker's per-container processes and the harness's own. Names are truncated as
+/// by the kernel.
 const EXCLUDED: [&str; 4] = ["containerd-shim", "docker-proxy", "sh", "sleep"];
 const ENGINE: [&str; 2] = ["dockerd", "containerd"];
-/// Longer than the commands take that Docker runs to set up a network or a container.
+/// Processes with a shorter life are not counted, such as the commands that Docker runs to set up a network or a
+/// container.
 const MIN_LIFETIME: Duration = Duration::from_secs(2);
 
-/// Sums over all hosts.
+/// Memory usage, summed over all hosts.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Usage {
     engine_kib: i64,
@@ -30,7 +33,7 @@ pub(super) struct Usage {
 // === impl Usage ===
 
 impl Usage {
-    /// Counts the processes that last for `MIN_LIFETIME`.
+    /// Measures the memory of the processes that live for at least `MIN_LIFETIME`.
     pub(super) async fn of(site: &Site) -> Result<Self> {
         let dirs = proc_dirs(site)?;
         pause(MIN_LIFETIME).await;
@@ -48,7 +51,7 @@ impl Usage {
         Ok(usage)
     }
 
-    /// What was added since `baseline`, in MiB, and its parts in words.
+    /// Returns the memory added since `baseline` in MiB, and a text that breaks it down.
     pub(super) fn above(self, baseline: Self) -> (i64, String) {
         let (own, engine) = (self.other_kib - baseline.other_kib, self.engine_kib - baseline.engine_kib);
         let parts =
@@ -57,7 +60,8 @@ impl Usage {
     }
 }
 
-/// The directory in /proc of each process on the hosts. A container has a PID namespace of its own.
+/// Returns the /proc directory of each process on the hosts. Containers are excluded, because they have their own PID
+/// namespaces.
 fn proc_dirs(site: &Site) -> Result<Vec<PathBuf>> {
     let namespaces = (0..HOSTS).map(|host| namespace_of(site, host)).collect::<Result<Vec<_>>>()?;
     let is_on_host =
@@ -70,7 +74,7 @@ fn namespace_of(site: &Site, host: usize) -> Result<PathBuf> {
     std::fs::read_link(format!("/proc/{init}/ns/pid")).context("read a host's PID namespace")
 }
 
-/// A process's name and its share of anonymous memory in KiB, unless it has exited.
+/// Returns a process's name and its share of anonymous memory in KiB, or `None` if it has exited.
 fn read(dir: &Path) -> Option<(String, i64)> {
     let name = std::fs::read_to_string(dir.join("comm")).ok()?;
     let totals = std::fs::read_to_string(dir.join("smaps_rollup")).ok()?;

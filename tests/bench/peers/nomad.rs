@@ -24,11 +24,11 @@ const SERF_PORT: u16 = 4648;
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// The agents end with their hosts.
+/// A Nomad cluster. Its agents exit when their hosts are destroyed.
 pub(super) struct Nomad {
     rpc_addresses: Vec<String>,
     apis: Vec<Endpoint>,
-    /// The `nsenter` in front of each agent.
+    /// The `nsenter` process that wraps each Nomad agent.
     children: Vec<Child>,
     /// Nomad's cgroups that the machine did not have before.
     cgroups: Vec<PathBuf>,
@@ -119,13 +119,14 @@ fn spawn(site: &Site, host: usize, program: &str) -> Result<Child> {
     let log = File::create(dir.join("log"))?;
     let mut command = site.hosts.place(host)?.command();
     command.args([program, "agent", "-config"]).arg(shared).arg("-config").arg(own);
-    // Variables such as CONSUL_HTTP_ADDR and VAULT_ADDR would name other servers.
+    // Clear the environment: variables such as CONSUL_HTTP_ADDR and VAULT_ADDR would point to outside servers.
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.spawn().context("start nomad")
 }
 
-/// An agent polls Consul even with discovery off, so Consul's address is a socket that does not exist.
+/// Returns a host's Nomad configuration. An agent polls Consul even with discovery off, so Consul's address is a socket
+/// that does not exist.
 fn host_config(site: &Site, host: usize, dir: &Path) -> String {
     let (address, dir, engine) = (site.hosts.address(host), dir.display(), site.hosts.engine(host));
     let (engine, servers) = (engine.address(), site.addresses(SERF_PORT));
@@ -163,8 +164,8 @@ plugin "docker" {{
     )
 }
 
-/// Canaries are Nomad's way to start new tasks before old ones stop. By default it would replace one task at a time, and
-/// wait ten seconds for each.
+/// Returns the Nomad job for a service. It uses canaries to start new tasks before old ones stop: by default, Nomad
+/// would replace one task at a time and wait ten seconds for each.
 fn job(service: Service<'_>) -> Value {
     json!({
         "ID": service.name,
@@ -194,7 +195,7 @@ fn job(service: Service<'_>) -> Value {
     })
 }
 
-/// Where a client creates its cgroups, in version 2 and version 1, unless they exist.
+/// Returns the cgroups (v2 and v1) that a Nomad client would create and that do not exist yet.
 fn missing_cgroups() -> Vec<PathBuf> {
     let names = ["nomad.slice", "cpu/nomad", "cpuset/nomad", "freezer/nomad", "memory/nomad"];
     names.iter().map(|name| Path::new("/sys/fs/cgroup").join(name)).filter(|path| !path.exists()).collect()

@@ -1,6 +1,6 @@
-//! When containers started and exited, according to the engines' events. No orchestrator is asked.
+//! Records when containers start and exit, from Docker's events and without querying the orchestrator.
 //!
-//! The engines stamp the events with this machine's clock, so the polling interval does not affect a result.
+//! Docker stamps the events with this machine's clock, so the polling interval does not affect a result.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,13 +13,13 @@ use berth_tests::harness::daemon::Place;
 
 use super::site::{HOSTS, Site};
 
-/// Follows the events of all engines until it is dropped.
+/// Follows the Docker events of all hosts until it is dropped.
 pub(super) struct Observer {
-    /// For each host, a `docker events` and the file that it writes.
+    /// For each host, a `docker events` process and the file that it writes.
     streams: Vec<(Child, PathBuf)>,
 }
 
-/// One container. Times are milliseconds since 1970.
+/// The lifetime of one container. Times are in Unix milliseconds.
 pub(super) struct Run {
     pub(super) host: usize,
     pub(super) started_ms: i64,
@@ -51,7 +51,7 @@ impl Observer {
         Ok(observer)
     }
 
-    /// Every container that has started.
+    /// Returns every container that has started.
     pub(super) fn runs(&self) -> Result<Vec<Run>> {
         let mut runs = BTreeMap::new();
         for (host, (_, path)) in self.streams.iter().enumerate() {
@@ -70,7 +70,7 @@ impl Observer {
         Ok(runs.into_values().collect())
     }
 
-    /// Those that have not exited.
+    /// Returns the containers that have started and not exited.
     pub(super) fn running(&self) -> Result<Vec<Run>> {
         Ok(self.runs()?.into_iter().filter(|run| run.exited_ms.is_none()).collect())
     }

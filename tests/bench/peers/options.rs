@@ -1,4 +1,4 @@
-//! Which systems and measurements a run includes, and their size.
+//! The options that select a run's orchestrators and measurements, and their size.
 
 use std::num::NonZeroUsize;
 
@@ -10,16 +10,16 @@ const MEASUREMENTS: [&str; 5] = ["memory", "launch", "update", "host-loss", "lea
 pub(super) struct Options {
     systems: Vec<String>,
     measurements: Vec<String>,
-    /// The size of the service.
+    /// The number of containers in the service.
     pub(super) containers: usize,
-    /// How often a measurement is repeated. By default, that depends on its duration.
+    /// How often each measurement is repeated. With `None`, the number depends on the measurement's duration.
     pub(super) rounds: Option<usize>,
 }
 
 // === impl Options ===
 
 impl Options {
-    /// Arguments without `--` name benchmarks, and are ignored.
+    /// Parses the command line. Arguments without `--` are benchmark names, and are ignored.
     pub(super) fn parse(arguments: &[String]) -> Result<Self> {
         let mut options = Self {
             systems: SYSTEMS.map(str::to_owned).to_vec(),

@@ -1,4 +1,4 @@
-//! The measurements. They know a system only through [`System`].
+//! The measurements that compare orchestrators. They use an orchestrator only through [`System`].
 //!
 //! Host loss comes before leader loss, because Nomad and Swarm extend their heartbeat timeouts after an election.
 
@@ -25,7 +25,7 @@ const MAX_ROUNDS: usize = 7;
 /// The time between rounds, in which a system removes containers and finishes its writes.
 const SETTLE: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
-/// Bounds the writes in flight. Nomad accepts 100 connections from one address.
+/// The timeout of a write, which bounds the number in flight. Nomad accepts 100 connections from one address.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Scenario<'a, S> {
@@ -75,8 +75,8 @@ pub(super) async fn run<S: System>(site: &Site, system: &S, options: &Options, b
 // === impl Scenario ===
 
 impl<S: System> Scenario<'_, S> {
-    /// Prints the median and the range of each part of a measurement. A round returns milliseconds.
-    /// There are at most `most` rounds, unless `--rounds` says otherwise.
+    /// Repeats a measurement, and prints the median and the range of each of its parts. A round returns milliseconds.
+    /// There are at most `most` rounds, unless `--rounds` overrides that.
     async fn repeat<const N: usize>(
         &self,
         most: usize,
@@ -109,7 +109,7 @@ impl<S: System> Scenario<'_, S> {
         );
     }
 
-    /// From the request that creates a service until all its containers have started.
+    /// Measures the time from the request that creates a service until all its containers have started.
     async fn launch(&self, count: usize, round: usize) -> [i64; 1] {
         let service = Service { name: &format!("launch-{count}-{round}"), count, image: IMAGES[0] };
         let took = self.create(self.settle().await, service).await;
@@ -117,7 +117,8 @@ impl<S: System> Scenario<'_, S> {
         [took]
     }
 
-    /// Until all new containers have started, and until the old ones have exited and the system reports success.
+    /// Measures a rolling update: the time until all new containers have started, and until the old ones have exited
+    /// and the system reports success.
     async fn update(&self, service: Service<'_>, round: usize) -> [i64; 2] {
         let leader = self.settle().await;
         let service = Service { image: IMAGES[(round + 1) % 2], ..service };
@@ -133,7 +134,8 @@ impl<S: System> Scenario<'_, S> {
         [all_run, now_ms() - began]
     }
 
-    /// From cutting off a follower's host until the first and the last of its containers run elsewhere.
+    /// Measures the time from cutting off a follower's host until the first and the last of its containers run
+    /// elsewhere.
     async fn lose_host(&self, service: Service<'_>, round: usize) -> [i64; 2] {
         // No system moves containers back to a host that has returned, so a later round needs a new service.
         if round > 0 {
@@ -155,7 +157,7 @@ impl<S: System> Scenario<'_, S> {
         took
     }
 
-    /// From cutting off the leader's host until another host has accepted a write.
+    /// Measures the time from cutting off the leader's host until another host has accepted a write.
     async fn lose_leader(&self, round: usize) -> [i64; 1] {
         let leader = self.settle().await;
         for host in 0..HOSTS {
@@ -170,7 +172,8 @@ impl<S: System> Scenario<'_, S> {
         [took]
     }
 
-    /// Sends writes to the other hosts in turn. It does not wait for one that hangs on the old leader.
+    /// Sends writes to the remaining hosts in turn until one succeeds, without waiting for writes that hang on the old
+    /// leader.
     async fn first_write(&self, lost: usize, round: usize) {
         let (mut ticks, mut writes, mut sent) = (interval(WRITE_INTERVAL), FuturesUnordered::new(), 0);
         loop {
@@ -215,7 +218,8 @@ impl<S: System> Scenario<'_, S> {
         .await;
     }
 
-    /// Waits for `count` new containers, not on the host `except`. Returns when the first and the last one started.
+    /// Waits for `count` new containers on hosts other than `except`. Returns the times at which the first and the last
+    /// started.
     async fn await_starts(&self, began: i64, count: usize, except: Option<usize>) -> [i64; 2] {
         just_until("the containers start", DEADLINE, async || {
             let running = self.observer.running()?;
@@ -233,7 +237,7 @@ impl<S: System> Scenario<'_, S> {
         until("all hosts are members and one leads", DEADLINE, async || self.system.leader().await).await
     }
 
-    /// Waits until the cluster is healthy and has had a pause. Returns the leader's host.
+    /// Waits until the cluster is healthy, and then pauses for it to settle. Returns the leader's host.
     async fn settle(&self) -> usize {
         self.leader().await;
         pause(SETTLE).await;

@@ -1,4 +1,4 @@
-//! The three hosts that one system runs on, each with a Docker engine and the test images.
+//! The three hosts that one orchestrator runs on, each with a Docker daemon and the test images.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub(super) const HOSTS: usize = 3;
 /// After this time the watchdog ends a run that hangs. It leaves room for many `--rounds`.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
-/// Dropping it ends every process on the hosts, and then removes their files.
+/// The hosts of one benchmark run. Dropping it kills every process on them, and then removes their files.
 pub(super) struct Site {
     pub(super) hosts: Hosts,
     slot: Slot,
@@ -27,7 +27,7 @@ impl Site {
         Ok(Self { hosts, slot })
     }
 
-    /// This port on every host, as `address:port`.
+    /// Returns `address:port` for this port on every host.
     pub(super) fn addresses(&self, port: u16) -> Vec<String> {
         (0..HOSTS).map(|host| format!("{}:{port}", self.hosts.address(host))).collect()
     }
@@ -39,7 +39,7 @@ impl Site {
         Ok(dir)
     }
 
-    /// The engines' `--cgroup-parent`.
+    /// Returns the `--cgroup-parent` of the Docker daemons.
     pub(super) fn cgroup_parent(&self) -> String {
         control_groups::above(self.slot.number())
     }

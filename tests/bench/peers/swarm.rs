@@ -1,4 +1,4 @@
-//! Docker Swarm: each host's engine is a manager that also runs tasks.
+//! Docker Swarm: each host's Docker daemon is a manager that also runs tasks.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::{CONTAINER_PORT, MEMORY_MIB, STOP_TIMEOUT_S, Service, System};
 
 const PORT: u16 = 2377;
 
-/// It ends with its hosts.
+/// A Docker Swarm cluster. It stops when its hosts are destroyed.
 pub(super) struct Swarm {
     addresses: Vec<String>,
     engines: Vec<Endpoint>,
@@ -21,7 +21,7 @@ pub(super) struct Swarm {
 
 impl Swarm {
     async fn spec(&self, host: usize, service: Service<'_>) -> Result<Value> {
-        // By its id, because Swarm asks a registry for a name before each start.
+        // Refer to the image by id, because Swarm looks up an image name in a registry before each start.
         let image = self.engines[host].get(&format!("/images/{}/json", service.image)).await?;
         Ok(json!({
             "Name": service.name,
@@ -34,7 +34,7 @@ impl Swarm {
                 "Resources": { "Limits": { "MemoryBytes": MEMORY_MIB << 20 } },
             },
             "EndpointSpec": { "Ports": [{ "PublishMode": "host", "TargetPort": CONTAINER_PORT }] },
-            // Five seconds are the CLI's default.
+            // A `Monitor` of five seconds is the Docker CLI's default.
             "UpdateConfig": { "Order": "start-first", "Parallelism": 0, "Monitor": 5_000_000_000_i64 },
         }))
     }
@@ -43,7 +43,7 @@ impl Swarm {
 impl System for Swarm {
     const NAME: &'static str = "Swarm";
 
-    /// Fails where the kernel lacks what Swarm's networks need.
+    /// Starts the swarm. Fails if the kernel lacks the features that Swarm's networks need.
     async fn start(site: &Site) -> Result<Self> {
         let (addresses, first) = (site.addresses(PORT), site.hosts.engine(0));
         first.docker(&["swarm", "init", "--advertise-addr", &addresses[0]])?;
@@ -78,7 +78,7 @@ impl System for Swarm {
         self.engines[host].post(&path, &self.spec(host, service).await?).await.map(drop)
     }
 
-    /// A service that was never updated has no status.
+    /// Checks the service's update status. A service that was never updated has none.
     async fn deployed(&self, host: usize, name: &str) -> Result<()> {
         let service = self.engines[host].get(&format!("/services/{name}")).await?;
         let state = &service["UpdateStatus"]["State"];

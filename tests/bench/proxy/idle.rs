@@ -1,4 +1,4 @@
-//! How much a proxy's anonymous memory grows with HTTP/1.1 connections that made one request and stay open.
+//! Measures how much a proxy's anonymous memory grows with HTTP/1.1 connections that made one request and stay open.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,7 +14,7 @@ use super::{Contender, memory_kib};
 use crate::report;
 
 const CONNECTIONS: u64 = 3_000;
-/// Connections before the measurement, which cause the allocations that happen once.
+/// The number of connections opened before the measurement, to trigger one-time allocations.
 const WARM_UP: u64 = 50;
 const SILENCE: Duration = Duration::from_secs(1);
 
@@ -23,7 +23,7 @@ pub(super) async fn measure(all: &[Contender; 3], site: &Site) -> Result<()> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let config = Arc::new(config);
     for one in all {
-        // All stay open, or the second kind would reuse the memory of the first.
+        // Keep all connections open, or the TLS connections would reuse the memory of the plain ones.
         let mut open = Vec::new();
         for (kind, port, tls) in [("plain", one.ports[0][0], None), ("TLS", one.ports[0][1], Some(&config))] {
             for _ in 0..WARM_UP {

@@ -9,13 +9,14 @@ use super::setup::Site;
 use super::{Contender, cpu_ns};
 use crate::report;
 
-/// Requests in a round, and before the first to open connections to the targets.
+/// The number of requests in a round. `WARM_UP` requests come before the first round, to open connections to the
+/// targets.
 const REQUESTS: u32 = 25_000;
 const WARM_UP: u32 = 3_000;
 
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
 
-/// What clients speak. Targets always get HTTP/1.1 without TLS.
+/// The protocol between clients and the proxy. Targets always get HTTP/1.1 without TLS.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http1,
@@ -71,7 +72,7 @@ impl Protocol {
     }
 }
 
-/// Fails unless every request succeeds with the expected protocol and cipher.
+/// Runs h2load. Fails unless every request succeeds with the expected protocol and cipher.
 fn run(site: &Site, protocol: Protocol, port: u16, requests: u32) -> Result<()> {
     let (scheme, flags, negotiated) = match protocol {
         Protocol::Http1 => ("http", ["-c32", "--h1"], "http/1.1"),
@@ -79,7 +80,7 @@ fn run(site: &Site, protocol: Protocol, port: u16, requests: u32) -> Result<()> 
         Protocol::Http2 => ("https", ["-c8", "-m4"], "h2"),
     };
     let log = site.dir.join("requests.tsv");
-    // h2load appends.
+    // Truncate the log, because h2load appends to it.
     std::fs::write(&log, "")?;
     let mut command = Command::new("h2load");
     command.args(flags).args([
@@ -98,7 +99,7 @@ fn run(site: &Site, protocol: Protocol, port: u16, requests: u32) -> Result<()> 
     Ok(())
 }
 
-/// Of the last run. The third column of the log has microseconds.
+/// Returns the p99 latency of the last h2load run. The third column of its log is in microseconds.
 fn p99_ms(site: &Site) -> Result<f64> {
     let log = std::fs::read_to_string(site.dir.join("requests.tsv"))?;
     let micros = log.lines().map(|line| line.rsplit('\t').next()?.parse().ok()).collect::<Option<Vec<u32>>>();

@@ -1,6 +1,7 @@
-//! HAProxy and nginx with the settings that Berth has: round robin, reused connections to targets, `X-Forwarded-*`, no access log.
+//! Runs HAProxy and nginx with the same settings as Berth: round robin, reused connections to targets, `X-Forwarded-*`,
+//! no access log.
 //!
-//! HAProxy also makes the same health checks, which nginx cannot. Only Berth adds a trace id.
+//! HAProxy also runs the same health checks, which nginx cannot. Only Berth adds a trace id.
 
 use std::process::{Child, Command, Stdio};
 
@@ -10,10 +11,10 @@ use berth_tests::harness::port::reserve;
 use super::setup::{Site, addresses};
 use super::{Contender, Ports, TARGETS};
 
-/// A program that is ended when it is dropped.
+/// A child process that is killed when this value is dropped.
 pub(super) struct Running(Child);
 
-/// One nginx that serves 1 KB at the addresses of all targets.
+/// Starts one nginx that serves 1 KB at the addresses of all targets.
 pub(super) fn start_targets(site: &Site) -> Result<Running> {
     let listen = lines(TARGETS[1], site, |target| format!("listen {target};"));
     nginx(
@@ -97,7 +98,7 @@ fn ports() -> Result<Ports> {
     Ok([[reserve()?, reserve()?], [reserve()?, reserve()?]])
 }
 
-/// One line for each target of a group.
+/// Builds one configuration line for each target of a group.
 fn lines(count: usize, site: &Site, line: impl Fn(String) -> String) -> String {
     addresses(count).map(|address| line(format!("{address}:{}", site.target_port)) + "\n").collect()
 }

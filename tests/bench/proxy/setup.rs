@@ -1,4 +1,4 @@
-//! What all proxies share, and Berth's load balancers for it.
+//! The setup that all benchmarked proxies share (targets and certificate), and Berth's load balancers for it.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use berth_tests::harness::wait::try_until;
 
 use super::{Ports, TARGETS};
 
-/// The name in the certificate.
+/// The host name in the benchmark's TLS certificate.
 pub(super) const HOST: &str = "bench.example";
 
-/// See the module.
+/// The directory, target port and certificate that all benchmarked proxies share.
 pub(super) struct Site {
     pub(super) dir: PathBuf,
     pub(super) target_port: u16,
@@ -25,7 +25,7 @@ pub(super) struct Site {
     certificate: Certificate,
 }
 
-/// The addresses of a target group.
+/// Returns `count` loopback addresses for the targets of a group.
 pub(super) fn addresses(count: usize) -> impl Iterator<Item = Ipv4Addr> {
     (1..=u8::MAX).flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(127, 0, high, low))).take(count)
 }

@@ -1,4 +1,4 @@
-//! What the processes of a simulation consume between two moments.
+//! Measures the CPU time and network traffic that a simulation's processes use between two moments.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use tokio::time::Instant;
 /// The unit of times in `/proc`. Source: proc(5), `USER_HZ`.
 const TICK: Duration = Duration::from_millis(10);
 
-/// The counters at one moment.
+/// A snapshot of the CPU and network counters.
 pub(super) struct Meter {
     at: Instant,
     totals: Usage,
 }
 
-/// CPU time in seconds, and bytes.
+/// The resources used in an interval: CPU time in seconds, and network traffic in bytes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Usage {
     pub(super) seconds: f64,
     pub(super) controllers: [f64; 3],
-    /// The processes of all agents and of all proxies but one.
+    /// The CPU time of the simulator processes, which run all agents and all proxies but one.
     pub(super) simulators: f64,
     pub(super) whole_proxy: f64,
-    /// All that crossed the loopback interface, with TLS and TCP/IP headers.
+    /// The bytes that crossed the loopback interface, including TLS and TCP/IP headers.
     pub(super) bytes: f64,
 }
 
@@ -43,7 +43,7 @@ impl Meter {
         Ok(Self { at: Instant::now(), totals })
     }
 
-    /// What was used since the start.
+    /// Returns the usage since this meter was started.
     pub(super) fn read(&self, simulation: &Simulation) -> Result<Usage> {
         let (now, before) = (Self::start(simulation)?.totals, &self.totals);
         Ok(Usage {
@@ -63,7 +63,7 @@ impl Usage {
         self.controllers.iter().sum()
     }
 
-    /// Without what would have been used in the same time at the rates of `idle`.
+    /// Returns this usage minus what the same duration would have used at the rates of `idle`.
     pub(super) fn above(&self, idle: &Self) -> Self {
         let extra = |used: f64, usual: f64| used - usual * self.seconds / idle.seconds;
         Self {
@@ -75,13 +75,14 @@ impl Usage {
         }
     }
 
-    /// CPU time as a percentage of one core.
+    /// Converts CPU time to a percentage of one core.
     pub(super) fn percent(&self, cpu_seconds: f64) -> f64 {
         100.0 * cpu_seconds / self.seconds
     }
 }
 
-/// User and system time, including that of threads that have exited. Zero for a process that was killed.
+/// Returns a process's user and system time, including that of threads that have exited. Returns zero for a process
+/// that was killed.
 fn cpu_seconds(pid: Option<u32>) -> Result<f64> {
     let Some(pid) = pid else { return Ok(0.0) };
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;

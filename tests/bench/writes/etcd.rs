@@ -1,4 +1,4 @@
-//! etcd as Debian has it: three members on loopback, and the two calls that are made to them.
+//! Runs Debian's etcd as three members on loopback, with a client for the two calls that the benchmark makes.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -27,16 +27,16 @@ const CERTIFICATE: &str = "server.pem";
 const KEY: &str = "server-key.pem";
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-/// See the module. Ends when dropped.
+/// A running etcd cluster. Dropping it kills the members.
 pub(super) struct Etcd {
     members: Vec<Child>,
-    /// Of clients, by member.
+    /// The client address of each member.
     addresses: Vec<String>,
     connector: Connector,
     _dir: TempDir,
 }
 
-/// `etcdserverpb.PutRequest`, and of the others too the fields that matter here.
+/// `etcdserverpb.PutRequest`. This and the following messages have only the fields that the benchmark uses.
 #[derive(Clone, PartialEq, Message)]
 struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -68,7 +68,8 @@ struct ResponseHeader {
 // === impl Etcd ===
 
 impl Etcd {
-    /// Fetches it if need be, and starts it with its files below `dir`. TLS is for clients and peers, or for neither.
+    /// Downloads etcd if necessary, and starts it with its files under `dir`. `has_tls` applies to both clients and
+    /// peers.
     pub(super) async fn start(dir: &Path, has_tls: bool) -> Result<Self> {
         let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
         let program = output(Command::new(fetch).args(["etcd-server", "etcd"]))?;
@@ -99,7 +100,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// Connections that are spread over the members, the first to the leader.
+    /// Opens connections that are spread over the members, the first to the leader.
     pub(super) async fn connections(&self, count: usize) -> Result<Vec<Connection>> {
         let leader = self.leader().await?;
         let members = self.addresses.iter().cycle().skip(leader);
@@ -110,7 +111,7 @@ impl Etcd {
         self.members.iter().map(Child::id).collect()
     }
 
-    /// The number of the member that leads.
+    /// Returns the index of the member that is the leader.
     async fn leader(&self) -> Result<usize> {
         for (number, address) in self.addresses.iter().enumerate() {
             let path = "/etcdserverpb.Maintenance/Status";
@@ -162,9 +163,9 @@ where
     Ok(answer.context(path)?.into_inner())
 }
 
-/// Ports that nobody has at the moment, one for each member.
+/// Returns a loopback address with a free port for each member.
 fn free_addresses() -> Result<Vec<String>> {
-    // All are taken before any is let go, or two might be the same.
+    // Bind all ports before releasing any, or two might be the same.
     let taken = (0..MEMBERS).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     taken.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }

@@ -1,6 +1,6 @@
-//! Every acknowledged parameter and every acknowledged order is still there.
+//! Checks that every acknowledged parameter and every acknowledged shop order still exists.
 //!
-//! A request that fails is retried. A response that lacks something is a violation at once.
+//! A request that fails is retried. A response that lacks an acknowledged write is an immediate violation.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,11 +16,12 @@ use crate::schedule::HOSTS;
 use crate::violation::Check;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Source: the limit of GetParameters and DeleteParameters.
+/// The number of names per request. Source: the limit of GetParameters and DeleteParameters.
 const BATCH: usize = 10;
-/// One controller, in turn, is checked for all parameters, and the others for this many of the newest.
+/// Each check reads all parameters from one controller, in rotation, and only this many of the newest from the others.
 const NEWEST: usize = 200;
-/// Older parameters are deleted after a check, so that a long run stays below the quota.
+/// The number of parameters that are retained. Older ones are deleted after a check, so that a long run stays below the
+/// quota.
 const RETAINED: usize = 3_000;
 
 pub(crate) async fn check_writes(
@@ -49,7 +50,7 @@ pub(crate) async fn check_writes(
     Ok(())
 }
 
-/// Also waits until the worker has shipped the orders.
+/// Checks that every acknowledged order is in the shop's database, and waits until the worker has shipped the orders.
 pub(crate) async fn check_rows(cluster: &mut Cluster, clients: &Clients, deadline: Duration) -> Result<()> {
     let acknowledged = clients.records().orders.clone();
     let stored =

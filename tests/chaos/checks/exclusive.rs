@@ -1,4 +1,4 @@
-//! Watches for two writers of the volume, and for an address that stays in two places.
+//! Watches for two simultaneous writers of the volume, and for an IP address that stays assigned to two hosts or tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,27 +13,29 @@ use crate::cluster::{Cluster, Topology, VOLUME, host_name};
 use crate::kernel::{self, Kernel};
 use crate::violation::Check;
 
-/// How long an address may be in two places. For a virtual IP, time counts only while both hosts receive each other's frames.
+/// How long two hosts or tasks may have the same address. For a virtual IP, time counts only while both hosts receive
+/// each other's frames.
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Addresses are sampled less often than writers.
+/// Addresses are sampled once per this many samples of the volume's writers.
 const ADDRESSES_EVERY: usize = 5;
 
-/// Stops when it is dropped.
+/// The background check for duplicate volume writers and addresses. It stops when it is dropped.
 pub(crate) struct Watcher {
     pub(crate) samples: Arc<Samples>,
     _alive: Sender<()>,
 }
 
-/// How often the watcher saw what it watches. Without them, a watcher that is blind would pass.
+/// Counts of the samples in which the watcher saw a writer or an address. Without them, a watcher that sees nothing
+/// would pass.
 #[derive(Debug, Default)]
 pub(crate) struct Samples {
     pub(crate) writer: AtomicUsize,
     pub(crate) addresses: AtomicUsize,
 }
 
-/// An address, and two places that have it.
+/// An address, and two hosts or network namespaces that both have it.
 type Overlap = (Ipv4Addr, String, String);
 
 #[derive(Default)]
@@ -81,7 +83,7 @@ impl Watcher {
 // === impl Overlaps ===
 
 impl Overlaps {
-    /// Returns one that was in every sample for the whole grace period.
+    /// Records a sample, and returns an overlap that was in every sample for the whole grace period, if any.
     fn update(&mut self, now: Instant, current: impl IntoIterator<Item = Overlap>) -> Option<Overlap> {
         let since = |overlap: Overlap| {
             let since = self.0.get(&overlap).copied().unwrap_or(now);
@@ -94,10 +96,12 @@ impl Overlaps {
 
 fn writers(kernel: &Kernel) -> Vec<String> {
     let mut containers = kernel.containers();
-    // Containers are read one after the other. Those that are writers in both passes were writers at the same time.
+    // Filter twice, because containers are read one after the other: only those that can write in both passes were
+    // writers at the same time.
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
-    // The target of a move writes a copy that is not the volume yet. It only must be alone on its host.
+    // The target of a volume move writes to a copy that is not the volume yet, so it only needs to be the sole writer
+    // on its host.
     let hosts: Vec<usize> = containers.iter().map(|container| container.host).collect();
     let is_alone = |host: usize| hosts.iter().filter(|other| **other == host).count() == 1;
     containers.retain(|container| !is_alone(container.host) || container.label("berth.toolbox").is_none());
@@ -114,7 +118,7 @@ fn host_overlaps(address: Ipv4Addr, holders: &[bool], topology: &Topology) -> Ve
     pairs.map(|(one, other)| (address, host_name(one), host_name(other))).collect()
 }
 
-/// The network namespaces that have each task address.
+/// Returns, for each task address, the network namespaces that have it.
 fn task_addresses(kernel: &Kernel) -> BTreeMap<Ipv4Addr, BTreeSet<String>> {
     let mut places = BTreeMap::<_, BTreeSet<_>>::new();
     for container in kernel.containers() {

@@ -1,4 +1,4 @@
-//! Finds everything in the API and on the hosts that belongs to no running task of a service.
+//! Finds leaked resources: anything in the API or on the hosts that belongs to no running task of a service.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -13,18 +13,18 @@ use super::recovery::instances;
 use crate::cluster::{Cluster, host_name};
 use crate::kernel::{self, is_task_address};
 
-/// What a Compose service without resource settings reserves. Source: docs/compose-reference.md.
+/// The resources that a Compose service without resource settings reserves per task. Source: docs/compose-reference.md.
 const RESERVED_PER_TASK: [(&str, usize); 2] = [("CPU", 0), ("MEMORY", 128)];
 
-/// What one host may have.
+/// The tasks and addresses that are expected on one host. Anything else is a leak.
 struct Expected {
-    /// The ids of its tasks.
+    /// The ids of the host's tasks.
     tasks: BTreeSet<String>,
     /// The addresses of the tasks of all hosts.
     addresses: BTreeSet<Ipv4Addr>,
 }
 
-/// Each line of the error starts with the kind of the leak.
+/// Checks for leaked resources. Each line of the error starts with the kind of leak.
 pub(crate) async fn check(cluster: &Cluster) -> Result<()> {
     let api = &cluster.apis[0];
     let (tasks, strays): (Vec<_>, Vec<_>) = unstopped_tasks(api)
@@ -94,7 +94,7 @@ impl Expected {
         let engine = cluster.hosts.engine(host);
         let mut leaks =
             self.containers_and_volumes(&engine.ask("/containers/json?all=1")?, &engine.ask("/volumes")?);
-        // An engine that was killed can lose track of a container that still runs.
+        // A Docker daemon that was killed can lose track of a container that still runs.
         let running = cluster.kernel.containers().into_iter().filter(|container| container.host == host);
         let orphans =
             running.filter(|container| container.task_id().is_none_or(|id| !self.tasks.contains(&id)));
@@ -109,7 +109,7 @@ impl Expected {
             let labels = &container["Labels"];
             let (pause, task) = (labels["berth.pause"].as_str(), labels["berth.task"].as_str());
             let task = pause.or(task).unwrap_or_default().to_owned();
-            // Each task has a pause container and one more.
+            // Each task has one pause container and one application container.
             if self.tasks.contains(&task) && seen.insert((task, pause.is_some())) {
                 mounted.extend(list(&container["Mounts"]).iter().map(|mount| mount["Name"].clone()));
             } else {
@@ -127,7 +127,7 @@ impl Expected {
         let mut leaks: Vec<String> =
             links.lines().filter(|link| !self.has_link(link)).map(|link| format!("link: {link}")).collect();
         let init = cluster.topology.lock().inits[host].context("the host is off")?;
-        // The engine's bridge is in a private range, and the addresses that Berth serves to tasks are link-local.
+        // Docker's bridge is in a private range, and the addresses that Berth serves to tasks are link-local.
         let own = [cluster.hosts.address(host), cluster.virtual_ip(), Ipv4Addr::new(172, 31, 250, 1)];
         let foreign = kernel::addresses(init)
             .into_iter()
@@ -142,7 +142,7 @@ impl Expected {
         Ok(leaks)
     }
 
-    /// Rules that name a task that is gone, and rules of Berth that were added twice.
+    /// Returns the leaked firewall rules: those that refer to a stopped task, and Berth's rules that were added twice.
     fn rules(&self, ruleset: &str) -> Vec<String> {
         let (mut leaks, mut chain) = (Vec::new(), BTreeSet::new());
         for line in ruleset.lines().map(str::trim) {
@@ -163,17 +163,18 @@ impl Expected {
         stale.map(|group| format!("cgroup: {group}")).collect()
     }
 
-    /// The links of the whole host have a hyphen after `berth`, and those of tasks the start of their id.
+    /// Whether this network interface is expected. Host-wide interfaces have a hyphen after `berth`, and a task's have
+    /// the start of its id.
     fn has_link(&self, name: &str) -> bool {
         let is_own = |id: &str| id.starts_with('-') || self.tasks.iter().any(|task| task.starts_with(id));
         ["lo", "eth0", "docker0"].contains(&name) || name.strip_prefix("berth").is_some_and(is_own)
     }
 
-    /// Whether a line names the address or the link of a task that is gone.
+    /// Whether a line refers to the address or the network interface of a task that is not running.
     fn is_stale(&self, line: &str) -> bool {
         line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"./".contains(letter)).any(|word| {
             let is_task_link = word.len() == 15 && word.starts_with("berth");
-            // The first address of a block is the host's.
+            // The first address of a task address block belongs to the host.
             let word = if word.ends_with(".0") { "" } else { word };
             let address =
                 word.trim_end_matches("/32").parse().ok().filter(|address| is_task_address(*address));

@@ -18,11 +18,12 @@ use crate::cluster::{Cluster, OPS_PORTS, SERVICES, VOLUME, host_name};
 use crate::schedule::HOSTS;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Acknowledged since the faults were healed: orders, and writes at each controller.
+/// The minimum number of shop orders that must be acknowledged after the faults are healed. `LEAST_WRITES` is the
+/// minimum of writes per controller.
 const LEAST_ORDERS: usize = 3;
 const LEAST_WRITES: usize = 1;
 
-/// The hosts that faults aim at.
+/// The hosts with a special role, such as the Raft leader, which faults can target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Roles {
     pub(crate) leader: usize,
@@ -30,7 +31,7 @@ pub(crate) struct Roles {
     pub(crate) database: usize,
 }
 
-/// `before` is from the time of the healing.
+/// Checks that the cluster has recovered. `before` holds the clients' counts from when the faults were healed.
 pub(crate) async fn check(cluster: &Cluster, before: &Counts, now: &Counts) -> Result<Roles> {
     for host in 0..HOSTS {
         let written = now.durable[host] - before.durable[host];
@@ -58,7 +59,7 @@ pub(crate) async fn check(cluster: &Cluster, before: &Counts, now: &Counts) -> R
     })
 }
 
-/// The container instance of each host, with its health.
+/// Returns the container instance of each host, with its health.
 pub(crate) async fn instances(api: &Api) -> Result<Vec<ecs::ContainerInstance>> {
     let mut client = api.instances.clone();
     let listed =
@@ -102,7 +103,7 @@ async fn check_host(cluster: &Cluster, host: usize, instance: &ecs::ContainerIns
     Ok(())
 }
 
-/// The tasks really run where the API says, and are healthy targets.
+/// Checks that the tasks really run where the API reports them, and are healthy targets.
 async fn check_tasks(
     cluster: &Cluster,
     service: &ecs::Service,

@@ -27,11 +27,13 @@ const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examp
 const DISK_SIZES: [(Disk, &str); 2] = [(Disk::Berth, "512m"), (Disk::Engine, "768m")];
 const START_DEADLINE: Duration = Duration::from_secs(180);
 
-/// Runs in a session of its own, as under systemd. Linux may schedule sessions as groups, which have their own niceness.
+/// A shell script that sets a server's niceness, and also that of its session: each server has its own session, as
+/// under systemd, and Linux may schedule sessions as groups.
 const LAUNCHER: &str =
     r#"[ ! -e /proc/self/autogroup ] || echo $0 >/proc/self/autogroup; exec nice -n $0 env "$@""#;
 
-/// Frequent snapshots make a controller that was down install one. Stopped tasks must not pile up for a week.
+/// Frequent snapshots force a controller that was down to install one. The short retention keeps stopped tasks from
+/// piling up for a week.
 const CONTROLLER_FLAGS: &str = "--snapshot-entries 300 --stopped-task-retention 5m";
 const AGENT_FLAGS: &str =
     "--cpu-units 4096 --memory-mib 4096 --image-pull-behavior prefer-cached --container-cleanup-wait 5s";
@@ -39,7 +41,7 @@ const AGENT_FLAGS: &str =
 // === impl Cluster ===
 
 impl Cluster {
-    /// Everything but Berth's processes. After `limit` the program is aborted.
+    /// Sets up the hosts, without starting Berth's processes. The test binary is aborted after `limit`.
     pub(crate) async fn prepare(logs: &Path, limit: Duration) -> Result<Self> {
         let slot = Slot::take_for(limit)?;
         let dirs: Vec<PathBuf> = (0..HOSTS).map(|host| slot.dir().join(host_name(host))).collect();
