@@ -54,8 +54,8 @@ async fn bare(runtime: &Arc<Docker>, instance_id: &str, image: &str, count: usiz
             ..Launch::default()
         };
         async move {
-            let id = runtime.create(&launch).await.expect("it is created");
-            runtime.start(&id).await.expect("it starts");
+            let id = runtime.create(&launch).await.expect("Docker creates the container");
+            runtime.start(&id).await.expect("the container starts");
         }
     });
     futures::stream::iter(launches).buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await;
@@ -78,8 +78,9 @@ async fn engine(ledger: &Ledger, outbox: &Outbox, handle: &Handle, image: &str, 
     });
     let tasks: Vec<_> = tasks.collect();
     let mut missing: BTreeSet<String> = tasks.iter().map(|task| task.task_id.clone()).collect();
-    let verdict = ledger.accept(wire::Manifest { generation, tasks }).await.expect("the disk keeps it");
-    handle.follow(verdict.set.expect("it is newer")).await;
+    let verdict =
+        ledger.accept(wire::Manifest { generation, tasks }).await.expect("the ledger stores the manifest");
+    handle.follow(verdict.set.expect("the manifest has a newer generation")).await;
     while !missing.is_empty() {
         while let Some(message) = outbox.next_message() {
             let wire::agent_message::Message::Reports(reports) = message else { continue };
@@ -96,10 +97,10 @@ async fn engine(ledger: &Ledger, outbox: &Outbox, handle: &Handle, image: &str, 
 }
 
 async fn remove_all(runtime: &Arc<Docker>) {
-    let listed = runtime.list().await.expect("Docker answers");
+    let listed = runtime.list().await.expect("Docker lists the containers");
     let removals = listed.into_iter().map(|listed| async move {
-        runtime.stop(&listed.runtime_id, Some(Duration::ZERO)).await.expect("it stops");
-        runtime.remove(&listed.runtime_id).await.expect("it is removed");
+        runtime.stop(&listed.runtime_id, Some(Duration::ZERO)).await.expect("the container stops");
+        runtime.remove(&listed.runtime_id).await.expect("the container is removed");
     });
     futures::stream::iter(removals).buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await;
 }
@@ -111,13 +112,13 @@ async fn main() {
     let number =
         |at: usize, default: usize| args.get(at).and_then(|text| text.parse().ok()).unwrap_or(default);
     let (count, rounds) = (number(1, 60), number(2, 3));
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("a temporary directory can be created");
     let (clock, entropy) = (Clock::system(), Entropy::system());
     let endpoint =
         std::env::var("BERTH_TEST_DOCKER_HOST").unwrap_or_else(|_| "unix:///var/run/docker.sock".to_owned());
-    let store = Box::new(Disk::open(dir.path()).expect("the disk opens"));
+    let store = Box::new(Disk::open(dir.path()).expect("the disk store opens"));
     let ledger =
-        Ledger::open(store, Arc::new(Interner::default()), &entropy).await.expect("the disk opens").0;
+        Ledger::open(store, Arc::new(Interner::default()), &entropy).await.expect("the ledger opens").0;
     let ledger = Arc::new(ledger);
     let instance_id = ledger.instance_id().to_owned();
     let runtime = Arc::new(Docker::new(endpoint, &*instance_id, clock.clone()));
@@ -172,5 +173,5 @@ async fn main() {
             rate(engine) / rate(bare)
         );
     }
-    shutdown.drain(Duration::from_secs(5)).await.expect("it ends");
+    shutdown.drain(Duration::from_secs(5)).await.expect("background tasks end before the deadline");
 }

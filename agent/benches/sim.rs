@@ -127,7 +127,7 @@ async fn main() {
             metrics: Arc::clone(&metrics),
             presence: presence.clone(),
         };
-        agent::start(setup, &shutdown).await.expect("memory opens");
+        agent::start(setup, &shutdown).await.expect("an in-memory ledger always opens");
         let (peer, _) = controller.welcome().await;
         let (go, running) = (go.clone(), running.clone());
         shutdown.spawn::<_, std::convert::Infallible>("peer", OnError::Log, async move {

@@ -244,7 +244,8 @@ impl Config {
 impl Default for Config {
     fn default() -> Self {
         let (agent, cleanup) = (agent::Options::default(), cleanup::Options::default());
-        let duration = |duration: Duration| NonZeroDuration::new(duration).expect("a default is above zero");
+        let duration =
+            |duration: Duration| NonZeroDuration::new(duration).expect("default durations are not zero");
         Self {
             identity: PathBuf::new(),
             controllers: Vec::new(),
@@ -339,6 +340,6 @@ mod tests {
     }
 
     fn toml_of(config: &Config) -> String {
-        serde_json::to_string(config).expect("it has only plain values")
+        serde_json::to_string(config).expect("the configuration contains only serialisable values")
     }
 }

@@ -95,7 +95,7 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Op
     let key_hex = known.map_or_else(|| id::new_key(entropy), |known| known.key_hex);
     let ids = Ids::new(&key_hex);
     let remembered = Remembered { key_hex, instance_id: instance_id.to_owned(), port };
-    let text = serde_json::to_vec(&remembered).expect("a text and a number are JSON");
+    let text = serde_json::to_vec(&remembered).expect("strings and integers always serialise to JSON");
     secret_file::write(&path, &text).map_err(|error| format!("write the endpoint's key: {error}"))?;
     let redirect = redirect_to(port).await;
     let told = redirect.is_none().then_some(port);

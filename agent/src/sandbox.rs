@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     fn call(arguments: &[&str]) -> Call {
-        Call::read(arguments.iter().map(OsString::from)).expect("a call")
+        Call::read(arguments.iter().map(OsString::from)).expect("the command line is valid")
     }
 
     #[test]

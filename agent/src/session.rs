@@ -132,9 +132,7 @@ pub enum Error {
     #[error("the controller ended the session")]
     Ended,
     #[error("no heartbeat from the controller for {silent_ms} ms")]
-    Silent {
-        silent_ms: u128,
-    },
+    Silent { silent_ms: u128 },
     /// An update of DNS names cannot be decoded, or is too large.
     #[error("the controller sent an invalid update of DNS names")]
     InvalidNames,

@@ -69,7 +69,7 @@ impl World {
             metrics: Arc::default(),
             presence: Presence::new(1, self.readiness.clone()),
         };
-        agent::start(setup, shutdown).await.expect("memory opens")
+        agent::start(setup, shutdown).await.expect("the agent starts with an in-memory ledger")
     }
 }
 
@@ -100,13 +100,13 @@ fn manifest(generation: u64, tasks: Vec<wire::ManifestTask>) -> Down {
 async fn until<T>(peer: &mut Peer, wanted: impl Fn(Up) -> Option<T>) -> T {
     let read = async {
         loop {
-            let message = peer.receive().await.expect("the agent is there");
+            let message = peer.receive().await.expect("the agent is connected");
             if let Some(found) = wanted(message) {
                 return found;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.expect("it comes")
+    tokio::time::timeout(PATIENCE, read).await.expect("the message arrives before the deadline")
 }
 
 async fn reply(peer: &mut Peer) -> (u64, Verdict) {
@@ -162,7 +162,7 @@ async fn reports_are_sent_again_until_they_are_acknowledged() {
     peer.send(Down::ReportsAck(wire::ReportsAck { sequence: 2 })).await;
     let mut heartbeats = 0;
     while heartbeats < 100 {
-        match peer.receive().await.expect("the agent is there") {
+        match peer.receive().await.expect("the agent is connected") {
             Up::Heartbeat(_) => heartbeats += 1,
             Up::Reports(reports) => panic!("sent again although acknowledged: {reports:?}"),
             _ => {}
@@ -207,11 +207,11 @@ async fn controllers_that_nobody_configured_are_found_also_after_a_restart() {
     world.network.cut("a:1");
     scope.trigger();
     let found = || tokio::time::timeout(PATIENCE, second.welcome());
-    let (peer, _) = found().await.expect("it calls the one it was told of");
+    let (peer, _) = found().await.expect("the agent connects to the learned controller");
     drop(peer);
     life.trigger();
     world.agent(&["a:1"], &shutdown).await;
-    let (_peer, hello) = found().await.expect("it remembers");
+    let (_peer, hello) = found().await.expect("the restarted agent remembers the learned controller");
     assert_eq!(hello.manifest_generation, 1);
 }
 
@@ -222,7 +222,8 @@ async fn a_controller_that_stops_its_heartbeats_is_left() {
     world.agent(&["a:1"], &shutdown).await;
     let (peer, _) = controller.welcome().await;
     peer.send(Down::Heartbeat(wire::Heartbeat {})).await;
-    let (_again, hello) = tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("it comes back");
+    let (_again, hello) =
+        tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("the agent reconnects");
     assert_eq!(hello.manifest_generation, 0);
 }
 
@@ -233,7 +234,8 @@ async fn an_agent_waits_for_its_cluster_to_be_created() {
     let captured = berth_process::telemetry::test::capture();
     world.agent(&["a:1"], &shutdown).await;
     controller.refuse(tonic::Status::not_found("Cluster not found.")).await;
-    let (_peer, hello) = tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("it asks again");
+    let (_peer, hello) =
+        tokio::time::timeout(PATIENCE, controller.welcome()).await.expect("the agent retries");
     assert_eq!(hello.cluster, "default");
     assert!(captured.contains("the cluster does not exist yet"), "{:?}", captured.lines());
 }

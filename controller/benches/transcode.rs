@@ -20,22 +20,25 @@ fn main() {
         let arns: Vec<_> = (0..tasks).map(arn).collect();
         let request = json!({"cluster": "default", "tasks": arns, "include": ["TAGS"]}).to_string();
         measure(&format!("read a DescribeTasks request for {tasks}"), request.len(), || {
-            read(message("DescribeTasksRequest"), request.as_bytes()).expect("a request").len()
+            read(message("DescribeTasksRequest"), request.as_bytes())
+                .expect("the request JSON is valid")
+                .len()
         });
         let answer = json!({"tasks": (0..tasks).map(task).collect::<Vec<_>>(), "failures": []}).to_string();
-        let encoded = read(message("DescribeTasksResponse"), answer.as_bytes()).expect("an answer");
+        let encoded =
+            read(message("DescribeTasksResponse"), answer.as_bytes()).expect("the response JSON is valid");
         let mut document = Vec::with_capacity(answer.len());
         measure(&format!("write a DescribeTasks answer of {tasks}"), answer.len(), || {
             document.clear();
             write(message("DescribeTasksResponse"), &encoded, Times::EpochSeconds, &mut document)
-                .expect("a message");
+                .expect("the encoded response is valid");
             document.len()
         });
     }
 }
 
 fn message(name: &str) -> berth_controller::protocol::schema::Index {
-    Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("a message of the schema")
+    Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("the schema defines the message")
 }
 
 fn arn(number: usize) -> String {

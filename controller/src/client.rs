@@ -54,7 +54,7 @@ impl Caller {
     pub(crate) fn stored(&self, now: Timestamp) -> String {
         let claims = self.principal.claims_until(now);
         let claims = Claims { until_unix_ms: now.plus(SESSION).unix_ms(), ..claims };
-        serde_json::to_string(&claims).expect("texts and a number have a JSON form")
+        serde_json::to_string(&claims).expect("the claims are always serialisable as JSON")
     }
 }
 

@@ -403,7 +403,9 @@ impl Args {
             return Ok(Intent::Checked);
         }
         if print_config {
-            return Ok(Intent::Print(toml::to_string(&config).expect("every setting has a TOML form")));
+            return Ok(Intent::Print(
+                toml::to_string(&config).expect("every setting is serialisable as TOML"),
+            ));
         }
         Ok(Intent::Run(Box::new(config)))
     }

@@ -312,11 +312,17 @@ mod tests {
             "arn:aws:ecs:r:0:task/default/aaaa2222aaaa2222aaaa2222aaaa2222".to_owned(),
         ];
         let resolve = |id: &str| whole_ids(&[id.to_owned()], &known, "task", "look");
-        assert_eq!(resolve("aaaa1").expect("unique"), ["aaaa1111aaaa1111aaaa1111aaaa1111"]);
-        assert_eq!(resolve("aaaa").expect_err("two").message, "more than one task begins with `aaaa`");
-        assert_eq!(resolve("bbbb").expect_err("none").message, "no task begins with `bbbb`");
+        assert_eq!(resolve("aaaa1").expect("the prefix is unique"), ["aaaa1111aaaa1111aaaa1111aaaa1111"]);
         assert_eq!(
-            resolve("arn:aws:ecs:r:0:task/default/x").expect("whole"),
+            resolve("aaaa").expect_err("the prefix is ambiguous").message,
+            "more than one task begins with `aaaa`"
+        );
+        assert_eq!(
+            resolve("bbbb").expect_err("the prefix matches no task").message,
+            "no task begins with `bbbb`"
+        );
+        assert_eq!(
+            resolve("arn:aws:ecs:r:0:task/default/x").expect("a full ARN is accepted unchanged"),
             ["arn:aws:ecs:r:0:task/default/x"]
         );
     }
@@ -328,7 +334,7 @@ mod tests {
             reason: Some("MISSING".to_owned()),
             detail: None,
         };
-        let failure = all_found(&[missing], "service", "look").expect_err("missing");
+        let failure = all_found(&[missing], "service", "look").expect_err("a missing service is an error");
         assert_eq!(failure.message, "there is no service `web`");
         assert!(all_found(&[], "service", "look").is_ok());
     }

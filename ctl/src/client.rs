@@ -228,7 +228,7 @@ impl Client {
             Box::pin(async { sent.await.map(|answer| Box::new(answer) as Box<dyn Any + Send>) })
         };
         let answer = self.attempt(repeat, &send).await?;
-        Ok(*answer.downcast().expect("it is of the type that was asked for"))
+        Ok(*answer.downcast().expect("the response has the type that `send` boxed"))
     }
 
     /// Runs the retry and failover loop. The call is type-erased, so that the loop is compiled once for all operations.

@@ -164,12 +164,12 @@ mod tests {
 
     #[test]
     fn says_where_a_document_is_broken() {
-        let problem = parse_document("{\"family\": }").expect_err("broken");
+        let problem = parse_document("{\"family\": }").expect_err("the JSON is invalid");
         assert!(problem.starts_with("not valid JSON") && problem.contains("line 1"), "{problem}");
         for commented in ["// web\n{}", "{\n  // web\n  \"family\": \"web\"}"] {
             assert!(parse_document(commented).is_err_and(|problem| problem.contains("no comments")));
         }
-        let problem = parse_document("family: [web").expect_err("broken");
+        let problem = parse_document("family: [web").expect_err("the YAML is invalid");
         assert!(problem.starts_with("not valid YAML"), "{problem}");
         assert_eq!(parse_document(" \n"), Err("the document is empty".to_owned()));
     }

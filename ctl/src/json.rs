@@ -63,5 +63,5 @@ fn is_bare_list(message: &MessageDescriptor) -> bool {
 
 fn to_dynamic<M: Described>(message: &M) -> DynamicMessage {
     DynamicMessage::decode(M::described(), message.encode_to_vec().as_slice())
-        .expect("a message decodes as what it was encoded from")
+        .expect("the bytes were just encoded from this message type")
 }

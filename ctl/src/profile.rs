@@ -289,18 +289,19 @@ mod tests {
     #[test]
     fn a_file_reads_back_as_it_was_written_and_only_its_owner_can() {
         use std::os::unix::fs::PermissionsExt as _;
-        let home = tempfile::tempdir().expect("a directory");
-        assert_eq!(Profiles::load(home.path()).expect("no file yet"), Profiles::default());
-        profiles().store(home.path()).expect("written");
-        assert_eq!(Profiles::load(home.path()).expect("read"), profiles());
-        let mode = std::fs::metadata(home.path().join("config.toml")).expect("there").permissions().mode();
+        let home = tempfile::tempdir().expect("a temporary directory can be created");
+        assert_eq!(Profiles::load(home.path()).expect("a missing file is not an error"), Profiles::default());
+        profiles().store(home.path()).expect("the profiles can be written");
+        assert_eq!(Profiles::load(home.path()).expect("the profiles can be read"), profiles());
+        let mode =
+            std::fs::metadata(home.path().join("config.toml")).expect("the file exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 
     #[test]
     fn flags_win_over_the_profile_and_the_profile_over_defaults() {
         let home = Path::new("/nowhere");
-        let connection = profiles().connection(&Overrides::default(), home).expect("complete");
+        let connection = profiles().connection(&Overrides::default(), home).expect("the profile is complete");
         assert_eq!(connection.endpoints, ["c1.example:7400", "c2.example:7400"]);
         assert_eq!((connection.cluster.as_str(), connection.region.as_deref()), ("web", Some("eu-west-1")));
         assert_eq!(connection.access_key, Some(("BKA".to_owned(), "s3cret".to_owned())));
@@ -310,7 +311,7 @@ mod tests {
             region: Some("us-west-2".to_owned()),
             ..Overrides::default()
         };
-        let connection = profiles().connection(&overrides, home).expect("complete");
+        let connection = profiles().connection(&overrides, home).expect("the profile is complete");
         assert_eq!(
             (connection.endpoints, connection.cluster, connection.region.as_deref()),
             (vec!["other:1".to_owned()], "batch".to_owned(), Some("us-west-2"))
@@ -320,17 +321,18 @@ mod tests {
     #[test]
     fn a_missing_profile_is_an_error_that_names_the_known_ones() {
         let overrides = Overrides { profile: Some("staging".to_owned()), ..Overrides::default() };
-        let failure = profiles().connection(&overrides, Path::new("/nowhere")).expect_err("unknown");
+        let failure =
+            profiles().connection(&overrides, Path::new("/nowhere")).expect_err("the profile does not exist");
         assert_eq!(failure.message, "there is no profile `staging`");
-        assert!(failure.hint.expect("a remedy").starts_with("available profiles: prod"));
+        assert!(failure.hint.expect("the failure has a hint").starts_with("available profiles: prod"));
     }
 
     #[test]
     fn without_any_profile_the_remedy_is_dev_or_init() {
         let failure = Profiles::default()
             .connection(&Overrides::default(), Path::new("/nowhere"))
-            .expect_err("nothing");
-        let hint = failure.hint.expect("a remedy");
+            .expect_err("no profile is configured");
+        let hint = failure.hint.expect("the failure has a hint");
         assert!(hint.contains("berth dev") && hint.contains("berth init"), "{hint}");
     }
 

@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|text: &str| {
     let (token, document) = text.split_once('\n').unwrap_or((text, text));
     let keys = KeySet::parse(document.as_bytes()).unwrap_or_default();
-    let again = KeySet::parse(keys.to_json().as_bytes()).expect("its own output parses");
+    let again = KeySet::parse(keys.to_json().as_bytes()).expect("a serialised key set parses");
     assert_eq!(again.to_json(), keys.to_json());
     let _ = berth_process::token::verify_host(token, document.as_bytes(), 0);
     if let Ok(pin) = token.parse::<berth_process::tls::Pin>() {

@@ -82,7 +82,7 @@ fn measure(services: u32) {
     let (state, began) = (&machine.state, Instant::now());
     std::hint::black_box(plan(state, state, NAME, machine.now, &mut ids));
     let took = began.elapsed().as_millis();
-    let group = state.asg().group(NAME).expect("it was created");
+    let group = state.asg().group(NAME).expect("the group was created");
     let planned = explain(state, &state.asg().drivers, group, machine.now);
     let (tasks, machines) = (planned.waiting_tasks, planned.needed);
     let bound = cpu_units.div_ceil(LARGEST.0).max(memory_mib.div_ceil(LARGEST.1));

@@ -54,7 +54,7 @@ fn strategies() -> [(&'static str, Vec<Strategy>); 7] {
 fn fleet(instances: u64) -> Machine {
     let mut machine = Machine::new();
     for number in 0..instances {
-        let zone = ZONES[usize::try_from(number % 3).expect("it is small")];
+        let zone = ZONES[usize::try_from(number % 3).expect("a remainder of 3 fits in usize")];
         let mut host = instance(u128::from(number) + 1, zone, 64 * 1024, 256 * 1024);
         host.attributes.put("rack", Some(&format!("rack-{}", number % 500)));
         machine.register(host);
@@ -80,7 +80,7 @@ fn place(machine: &Machine, instances: u64, name: &str, strategy: Vec<Strategy>)
         seed: 1,
     });
     for _ in 0..PLACEMENTS {
-        black_box(placer.place(&needs).expect("there is room"));
+        black_box(placer.place(&needs).expect("the fleet has room for the task"));
     }
     let took = begin.elapsed();
     say(&format!("{instances:>6} instances  {name:<32} {:>12} placements/s", rate(PLACEMENTS, took)));
@@ -105,7 +105,7 @@ fn call(machine: &Machine, instances: u64) {
             seed: 1,
         });
         for _ in 0..10 {
-            black_box(placer.place(&needs).expect("there is room"));
+            black_box(placer.place(&needs).expect("the fleet has room for the task"));
         }
     }
     say(&format!(

@@ -24,7 +24,8 @@ const ROUNDS: u32 = 100_000;
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "a benchmark reads the clock and prints")]
 fn main() {
     let attach = |name| {
-        let document = built_in::get(name).and_then(|policy| policy.document()).expect("it is built in");
+        let document =
+            built_in::get(name).and_then(|policy| policy.document()).expect("the policy is built in");
         Attached { name, document }
     };
     let mut context = Context::default();

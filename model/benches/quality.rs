@@ -82,7 +82,7 @@ fn fleet(sizes: &[(u32, u32)], hosts: u64, dice: &mut Dice) -> Machine {
     let mut machine = Machine::new();
     for number in 0..hosts {
         let (cpu_units, memory_mib) = *dice.pick(sizes);
-        let zone = ZONES[usize::try_from(number % 3).expect("it is small")];
+        let zone = ZONES[usize::try_from(number % 3).expect("a remainder of 3 fits in usize")];
         machine.register(instance(u128::from(number) + 1, zone, cpu_units, memory_mib));
     }
     machine
@@ -160,13 +160,14 @@ fn place(empty: &Machine, mix: &Mix, strategy: &[Strategy]) -> Outcome {
         machine.define(definition);
         machine.create(service);
         let chosen = choose(&machine, &rules, service, definition, *count);
-        outcome.unplaced += *count - u32::try_from(chosen.len()).expect("no more than asked for");
+        outcome.unplaced +=
+            *count - u32::try_from(chosen.len()).expect("the number placed is at most the u32 count");
         let mut zones: BTreeMap<String, usize> = ZONES.map(|zone| (zone.to_owned(), 0)).into();
         let deployment = service.deployments[0].id;
         let mut tasks = Vec::new();
         for (place, id) in (0..).zip(chosen) {
             outcome.used.insert(id);
-            let zone = machine.state.instance(id).expect("it was chosen").zone().to_owned();
+            let zone = machine.state.instance(id).expect("the chosen instance exists").zone().to_owned();
             *zones.entry(zone).or_default() += 1;
             tasks.push(service_task(number * 10_000 + place, id.number(), definition, service, deployment));
         }

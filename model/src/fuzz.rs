@@ -106,7 +106,7 @@ pub fn user_data(bytes: &[u8]) {
 pub fn entry(bytes: &[u8]) {
     if let Ok(entry) = Envelope::decode(bytes) {
         let written = entry.encode();
-        let again = Envelope::decode(&written).expect("it was written just now");
+        let again = Envelope::decode(&written).expect("the entry was just encoded");
         assert_eq!(again.encode(), written, "{entry:?}");
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     ];
 
     fn place(dice: &mut Dice, letters: &[char]) -> usize {
-        usize::try_from(dice.below(letters.len() as u64)).expect("a short text")
+        usize::try_from(dice.below(letters.len() as u64)).expect("the index fits in a usize")
     }
 
     #[test]

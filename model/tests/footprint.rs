@@ -22,8 +22,12 @@ const BYTES_A_TASK: usize = 1_536;
 
 /// Returns the resident memory of this process, in bytes.
 fn resident_bytes() -> usize {
-    let statm = std::fs::read_to_string("/proc/self/statm").expect("this is Linux");
-    let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).expect("a number");
+    let statm = std::fs::read_to_string("/proc/self/statm").expect("/proc/self/statm is readable on Linux");
+    let pages = statm
+        .split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<usize>().ok())
+        .expect("the second field of statm is a page count");
     pages * 4_096
 }
 
@@ -33,7 +37,7 @@ fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: fixture::START, traceparent: None };
     let bytes = envelope.encode();
     drop(envelope);
-    let envelope = Envelope::decode(&bytes).expect("it was encoded here");
+    let envelope = Envelope::decode(&bytes).expect("the envelope was just encoded");
     let revision = state.revision() + 1;
     let applied = state.apply(revision, &envelope);
     assert!(applied.reply.is_ok(), "{:?}", applied.reply);
@@ -67,7 +71,7 @@ fn a_running_task_costs_little_memory() {
     let mut state = Installation::default();
     apply(&mut state, Command::CreateCluster(fixture::cluster()));
     for number in 0..INSTANCES {
-        let id = u128::try_from(number).expect("small") + 1;
+        let id = u128::try_from(number).expect("the number fits in u128") + 1;
         let mut instance = fixture::instance(id, "a", 1_000_000, 1_000_000);
         instance.id = berth_model::core::id::InstanceId::new(id);
         apply(&mut state, Command::RegisterInstance(Box::new(instance)));
@@ -84,14 +88,15 @@ fn a_running_task_costs_little_memory() {
     for (number, service) in services.iter().enumerate() {
         for place in 0..TASKS_A_SERVICE {
             let id = number * TASKS_A_SERVICE + place;
-            let on = u128::try_from(id % INSTANCES).expect("small") + 1;
-            let spread =
-                u128::try_from(id).expect("small").wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+            let on = u128::try_from(id % INSTANCES).expect("the number fits in u128") + 1;
+            let spread = u128::try_from(id)
+                .expect("the number fits in u128")
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
             let deployment = service.deployments[0].id;
             let task = fixture::service_task(spread, on, &definition, service, deployment);
             let (task_id, instance) = (task.id, task.instance);
             let key = service.key.clone();
-            let generation = state.service(&key).expect("made").generation;
+            let generation = state.service(&key).expect("the service was created above").generation;
             let start =
                 berth_model::ecs::command::StartTasks { service: Some((key, generation)), tasks: vec![task] };
             apply(&mut state, Command::StartTasks(start));
@@ -105,6 +110,6 @@ fn a_running_task_costs_little_memory() {
     assert!(each <= BYTES_A_TASK, "a task costs {each} bytes, {BYTES_A_TASK} are allowed");
     let bytes = state.encode_snapshot();
     drop(state);
-    let read = Installation::decode_snapshot(&bytes).expect("it was written by this build");
+    let read = Installation::decode_snapshot(&bytes).expect("the snapshot was written by this build");
     assert_eq!(read.task_count(), tasks);
 }

@@ -87,7 +87,7 @@ const LINE_BYTES: u64 = 64 << 10;
 pub fn head(header: Header, state: &[u8]) -> Vec<u8> {
     let header = Header { sha256: checksum(state), state_bytes: state.len() as u64, ..header };
     let version = if header.includes_images { VERSION_WITH_IMAGES } else { VERSION };
-    let line = serde_json::to_string(&header).expect("text and numbers are JSON");
+    let line = serde_json::to_string(&header).expect("strings and numbers always serialise to JSON");
     format!("{MAGIC}{version}\n{line}\n").into_bytes()
 }
 

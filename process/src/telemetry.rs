@@ -58,9 +58,7 @@ pub enum Error {
         source: ParseError,
     },
     #[error("exporting spans to {endpoint} requires a tokio runtime")]
-    NoRuntime {
-        endpoint: String,
-    },
+    NoRuntime { endpoint: String },
     /// The span exporter cannot be built, for example because the collector's URL is invalid.
     #[error("cannot send spans to {endpoint}")]
     Exporter {
@@ -229,7 +227,7 @@ mod tests {
     fn the_chain_names_every_cause() {
         let error = Error::Filter {
             filter: "=".to_owned(),
-            source: EnvFilter::try_new("berth=loud").expect_err("not a level"),
+            source: EnvFilter::try_new("berth=loud").expect_err("loud is not a log level"),
         };
         let text = chain(&error).to_string();
         assert!(text.starts_with(r#"log filter "=" is not valid: "#), "{text}");
@@ -241,7 +239,7 @@ mod tests {
     async fn spans_are_sent_to_the_collector_at_the_latest_when_the_guard_drops() {
         let (seen, mut calls) = mpsc::unbounded_channel();
         let collector = axum::Router::new().fallback(async move |request: axum::extract::Request| {
-            seen.send(request.uri().path().to_owned()).expect("the test listens");
+            seen.send(request.uri().path().to_owned()).expect("the test holds the receiver");
         });
         let (shutdown, listen) = (Shutdown::new(), net::bind("127.0.0.1:0".parse().unwrap()).unwrap());
         let (scope, endpoint) = (shutdown.clone(), format!("http://{}", listen.local_addr().unwrap()));

@@ -75,14 +75,10 @@ pub enum Error {
     #[error("the token's signature does not match")]
     Signature,
     #[error("the token expired {expired_s} seconds ago")]
-    Expired {
-        expired_s: i64,
-    },
+    Expired { expired_s: i64 },
     /// The token is not valid yet, which means that the client's and the server's clocks disagree.
     #[error("the token is not valid for another {early_s} seconds: check the clocks of both hosts")]
-    Early {
-        early_s: i64,
-    },
+    Early { early_s: i64 },
 }
 
 /// Returns a token for `access_key_id`, signed with `secret` and valid for `ttl` from `now_unix_ms`.
@@ -90,7 +86,7 @@ pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) 
     let claims = claims(access_key_id, now_unix_ms, ttl);
     let key = EncodingKey::from_secret(secret.as_bytes());
     jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
-        .expect("an HMAC takes any key and any text")
+        .expect("an HMAC accepts any key and message")
 }
 
 /// Returns the access key id in `token` without verifying the token, so that the caller can look up the secret.

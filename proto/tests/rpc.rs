@@ -38,26 +38,39 @@ fn lines(load_balancer: &str) -> KeepAccessLogRequest {
 #[tokio::test]
 async fn calls_carry_messages_metadata_and_errors() {
     let mut client = ProxiesClient::new(ProxiesServer::new(Echo));
-    client.keep_access_log(lines("one")).await.expect("kept");
+    client.keep_access_log(lines("one")).await.expect("the call succeeds");
     let mut none = Request::new(lines(""));
-    none.metadata_mut().insert("of", "nobody".parse().expect("ASCII"));
-    let refused = client.keep_access_log(none).await.expect_err("for no load balancer");
+    none.metadata_mut().insert("of", "nobody".parse().expect("the value is ASCII"));
+    let refused =
+        client.keep_access_log(none).await.expect_err("a request without a load balancer is rejected");
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "Some(\"nobody\")"));
 
     let reports = stream::iter([Report::default(), Report::default()]);
-    let tables: Vec<Table> =
-        client.session(reports).await.expect("a session").into_inner().try_collect().await.expect("tables");
+    let tables: Vec<Table> = client
+        .session(reports)
+        .await
+        .expect("the session opens")
+        .into_inner()
+        .try_collect()
+        .await
+        .expect("the stream ends without an error");
     assert_eq!(tables.len(), 2);
 }
 
 #[tokio::test]
 async fn longer_messages_than_allowed_are_refused_on_both_sides() {
     let mut client = ProxiesClient::new(ProxiesServer::new(Echo).max_decoding_message_size(64));
-    client.keep_access_log(lines("short")).await.expect("kept");
-    let refused = client.keep_access_log(lines(&"long".repeat(64))).await.expect_err("too long");
+    client.keep_access_log(lines("short")).await.expect("a short request is accepted");
+    let refused = client
+        .keep_access_log(lines(&"long".repeat(64)))
+        .await
+        .expect_err("the server rejects the oversized request");
     assert_eq!(refused.code(), Code::OutOfRange, "{refused}");
     let mut client = client.max_encoding_message_size(8);
-    let refused = client.keep_access_log(lines("longer than eight")).await.expect_err("too long");
+    let refused = client
+        .keep_access_log(lines("longer than eight"))
+        .await
+        .expect_err("the client rejects the oversized request");
     assert_eq!(refused.code(), Code::OutOfRange, "{refused}");
 }
 

@@ -118,7 +118,7 @@ pub(crate) const QUIET: Duration = Duration::from_millis(500);
 const CLIENTS: usize = 50_000;
 
 /// The maximum number of UDP flows. Each flow connects one client to a target over a separate socket.
-pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("it is not 0");
+pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("the constant is not zero");
 
 /// The idle timeout of a UDP flow, after which its client may be assigned another target. Source: ELB user guide,
 /// "Listeners for your Network Load Balancers".

@@ -53,9 +53,9 @@ impl Server {
 
     /// Starts a test server that runs `serve` for each connection.
     fn raw(serve: impl Fn(TcpStream, &AtomicUsize) + Copy + Send + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
         let server = Self {
-            address: listener.local_addr().expect("bound"),
+            address: listener.local_addr().expect("the listener is bound"),
             requests: Arc::default(),
             closed: Arc::default(),
         };
@@ -141,7 +141,10 @@ async fn start(targets: &[&Server]) -> (Traffic, u16, Shutdown) {
 
 /// Starts a proxy with the given table on a free port, and waits until all its targets are healthy.
 async fn start_with(table: impl Fn(u16) -> wire::Table) -> (Traffic, u16, Shutdown) {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = TcpListener::bind("127.0.0.1:0")
+        .and_then(|free| free.local_addr())
+        .expect("a loopback port is free")
+        .port();
     let shutdown = Shutdown::new();
     let traffic = Traffic::new(shutdown.child(), Threads::default(), Sockets::default());
     traffic.serve(&table(port));
@@ -164,26 +167,26 @@ async fn until(holds: impl Fn() -> bool) {
 /// Sends the requests one after another on one connection, and returns the responses.
 async fn ask(port: u16, requests: &'static [&'static str]) -> Vec<String> {
     let asking = move || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
         let answers = requests.iter().map(|request| {
-            stream.write_all(request.as_bytes()).expect("sent");
+            stream.write_all(request.as_bytes()).expect("the request is sent");
             read(&mut stream).unwrap_or_default()
         });
         answers.collect()
     };
-    tokio::task::spawn_blocking(asking).await.expect("no panic")
+    tokio::task::spawn_blocking(asking).await.expect("the client does not panic")
 }
 
 /// Sends one request on a new connection. It blocks, so the test needs a multi-threaded runtime.
 fn send(port: u16, request: &str) -> String {
     let mut stream = connect(port);
-    stream.write_all(request.as_bytes()).expect("sent");
+    stream.write_all(request.as_bytes()).expect("the request is sent");
     read(&mut stream).unwrap_or_default()
 }
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE * 3)).expect("set");
+    stream.set_read_timeout(Some(PATIENCE * 3)).expect("the read timeout is valid");
     stream
 }
 
@@ -204,9 +207,12 @@ async fn requests_take_turns_and_tell_where_they_came_from() {
     let (_traffic, port, shutdown) = start(&[&one, &other]).await;
     let answers = ask(port, &[GET, POST, GET, POST]).await;
     assert_eq!((one.count(), other.count()), (2, 2));
-    let told = answers.iter().find(|answer| answer.contains("x-forwarded-for: 127.0.0.1")).expect("told");
+    let told = answers
+        .iter()
+        .find(|answer| answer.contains("x-forwarded-for: 127.0.0.1"))
+        .expect("the target received X-Forwarded-For");
     assert!(told.contains("host: shop") && told.contains(&format!("x-forwarded-port: {port}")), "{told}");
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -222,7 +228,7 @@ async fn a_connection_that_its_target_closed_costs_no_request() {
         // Wait for the close. A request sent before it might have been processed, so the proxy could not retry it.
         until(|| server.closed.load(Ordering::SeqCst) > closed).await;
     }
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,7 +238,7 @@ async fn what_may_have_been_done_is_not_done_again() {
     let answers = ask(port, &[POST]).await;
     assert!(answers[0].starts_with("HTTP/1.1 502"), "{answers:?}");
     assert_eq!(server.count(), 1);
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,7 +252,7 @@ async fn a_question_is_asked_of_another_target_when_the_first_is_lost_over_it() 
     traffic.serve(&table(port, &[&lost, &also]));
     let answers = ask(port, &[GET]).await;
     assert!(answers[0].starts_with("HTTP/1.1 502"), "{answers:?}");
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -274,24 +280,27 @@ async fn a_target_that_leaves_ends_what_it_began() {
     };
     let (answers, ()) = tokio::join!(asking, leaving);
     assert!(answers[0].ends_with("slow") && answers[1].ends_with("next"), "{answers:?}");
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_has_only_just_come_is_answered_although_the_proxy_ends() {
     let server = Server::start(|_| ok("welcome"));
     let (_traffic, port, shutdown) = start(&[&server]).await;
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
     // Connections are accepted in order, so this response proves that `stream` has been accepted.
     ask(port, &[GET]).await;
     shutdown.trigger();
     let asking = move || {
-        stream.write_all(GET.as_bytes()).expect("sent");
+        stream.write_all(GET.as_bytes()).expect("the request is sent");
         read(&mut stream)
     };
-    let answer = tokio::task::spawn_blocking(asking).await.expect("no panic").expect("an answer");
+    let answer = tokio::task::spawn_blocking(asking)
+        .await
+        .expect("the client does not panic")
+        .expect("the proxy responds");
     assert!(answer.ends_with("welcome") && answer.to_lowercase().contains("connection: close"), "{answer}");
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -308,29 +317,30 @@ async fn an_upgraded_connection_outlives_tables() {
     });
     let (traffic, port, shutdown) = start(&[&server]).await;
     let asking = move || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
         stream
             .write_all(b"GET /ws HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-            .expect("sent");
-        let head = read(&mut stream).expect("an answer");
+            .expect("the request is sent");
+        let head = read(&mut stream).expect("the proxy responds");
         (head, stream)
     };
-    let (head, mut stream) = tokio::task::spawn_blocking(asking).await.expect("no panic");
+    let (head, mut stream) = tokio::task::spawn_blocking(asking).await.expect("the client does not panic");
     assert!(head.starts_with("HTTP/1.1 101"), "{head}");
     traffic.serve(&table(port, &[]));
     assert_eq!(traffic.report().first().map(wire::TargetReport::health), Some(TargetHealth::Draining));
     // The test server only parses HTTP, so the tunnelled data is formatted as another request.
-    stream.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("sent");
-    let heard = tokio::task::spawn_blocking(move || read(&mut stream)).await.expect("no panic");
-    assert!(heard.expect("still open").starts_with("HTTP/1.1 200"));
+    stream.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("the data is sent");
+    let heard =
+        tokio::task::spawn_blocking(move || read(&mut stream)).await.expect("the client does not panic");
+    assert!(heard.expect("the connection is still open").starts_with("HTTP/1.1 200"));
     until(|| traffic.report().is_empty()).await;
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_that_comes_before_the_upload_is_whole_is_heard() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
+    let address = listener.local_addr().expect("the listener is bound");
     let server = Server { address, requests: Arc::default(), closed: Arc::default() };
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -350,12 +360,12 @@ async fn an_answer_that_comes_before_the_upload_is_whole_is_heard() {
     });
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let answer = tokio::task::spawn_blocking(move || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
         let head = "POST /a HTTP/1.1\r\nHost: shop\r\nContent-Length: 100000000\r\n\r\nbegin";
-        stream.write_all(head.as_bytes()).expect("sent");
+        stream.write_all(head.as_bytes()).expect("the request is sent");
         read(&mut stream)
     });
-    let answer = answer.await.expect("no panic").expect("an answer");
+    let answer = answer.await.expect("the client does not panic").expect("the proxy responds");
     assert!(answer.starts_with("HTTP/1.1 413") && answer.ends_with("big"), "{answer}");
     drop(shutdown);
 }

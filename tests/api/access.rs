@@ -9,15 +9,15 @@ use crate::clients::Clients;
 
 /// Returns test clients whose environment also lets them run `berth`.
 fn clients(python: &std::path::Path, fleet: &Fleet) -> Clients {
-    let berth = fleet.berth_command(&[]).expect("the harness sets it");
+    let berth = fleet.berth_command(&[]).expect("the CLI is built");
     let variable = |name: &str| {
         let found = berth.as_std().get_envs().find(|(one, _)| *one == name);
-        found.and_then(|(_, value)| value?.to_str()).expect("the harness sets it").to_owned()
+        found.and_then(|(_, value)| value?.to_str()).expect("the harness sets the variable").to_owned()
     };
     let endpoints: Vec<_> =
         (0..fleet.controllers()).map(|one| format!("http://{}", fleet.aws_address_of(one))).collect();
     Clients::new(python, fleet)
-        .with("BERTH", berth.as_std().get_program().to_str().expect("the harness sets it"))
+        .with("BERTH", berth.as_std().get_program().to_str().expect("the path is UTF-8"))
         .with("BERTH_HOME", &variable("BERTH_HOME"))
         .with("BERTH_ENDPOINTS", &variable("BERTH_ENDPOINTS"))
         .with("AWS_ENDPOINTS", &endpoints.join(" "))

@@ -11,10 +11,10 @@ fn clients(python: &std::path::Path, fleet: &Fleet) -> Clients {
     let command = command.as_std();
     let variable = |name: &str| {
         let value = command.get_envs().find(|(known, _)| *known == name).and_then(|(_, value)| value);
-        value.and_then(|value| value.to_str()).expect("the harness sets it")
+        value.and_then(|value| value.to_str()).expect("the harness sets the variable")
     };
     Clients::new(python, fleet)
-        .with("BERTH", command.get_program().to_str().expect("a UTF-8 path"))
+        .with("BERTH", command.get_program().to_str().expect("the path is UTF-8"))
         .with("BERTH_HOME", variable("BERTH_HOME"))
         .with("BERTH_ENDPOINTS", variable("BERTH_ENDPOINTS"))
 }

@@ -14,7 +14,7 @@ async fn a_classic_load_balancer_serves_a_service() {
     }
     let fleet =
         Fleet::builder().controllers(1).agents(1).controller_flag("--task-healthy-after 1s").start().await;
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     let clients = Clients::new(&python, &fleet).with("PORTS", &[free(), free(), free()].join(" "));
     clients.run("classic.py").await;
     drop(proxy);
@@ -25,7 +25,7 @@ async fn a_classic_load_balancer_serves_a_service() {
 async fn load_balancers_accept_the_defaults_of_aws() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(0).start().await;
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     Clients::new(&python, &fleet)
         .with("PORTS", &[free(), free()].join(" "))
         .run("balancer_settings.py")

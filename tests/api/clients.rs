@@ -68,7 +68,10 @@ impl Clients {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(deadline, command).await.expect("ends in time").expect("starts");
+        let output = tokio::time::timeout(deadline, command)
+            .await
+            .expect("the script finishes before the deadline")
+            .expect("the script starts");
         let (said, wrong) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{program}: {}\n{said}\n{wrong}", output.status);

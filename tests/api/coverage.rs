@@ -10,13 +10,16 @@ const NEVER_ANSWERED: [&str; 2] = ["SubmitAttachmentStateChanges", "UpdateContai
 
 fn golden(suffix: &str) -> BTreeSet<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/golden");
-    let files = std::fs::read_dir(folder).expect("the folder of golden files");
-    let names = files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned());
+    let files = std::fs::read_dir(folder).expect("the directory of golden files exists");
+    let names = files.map(|file| {
+        file.expect("the directory entry is readable").file_name().to_string_lossy().into_owned()
+    });
     names.filter_map(|name| name.strip_suffix(suffix).map(str::to_owned)).collect()
 }
 
 pub(crate) fn operations() -> BTreeSet<String> {
-    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("encoded at build time");
+    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET)
+        .expect("the descriptor set is encoded at build time");
     let services = pool.services().filter(|service| service.package_name() == "berth.ecs.v1");
     let methods =
         services.flat_map(|service| service.methods().map(|it| it.name().to_owned()).collect::<Vec<_>>());

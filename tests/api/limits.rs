@@ -32,7 +32,8 @@ const OWN: [&str; 12] = [
 
 /// Returns the AWS operations of the schema, as `PACKAGE.OPERATION`, with their request types.
 fn served() -> Vec<(String, MessageDescriptor)> {
-    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("encoded at build time");
+    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET)
+        .expect("the descriptor set is encoded at build time");
     let mut served = Vec::new();
     for service in pool.services() {
         let name = service.package_name().strip_prefix("berth.").and_then(|name| name.split('.').next());

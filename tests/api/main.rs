@@ -189,20 +189,20 @@ async fn all_that_scales_a_service_is_kept_as_it_was_made_and_does_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_go_where_rules_say_and_clients_come_back() {
     let (Some(python), Some(h2spec)) = (require_aws_clients(), require_go_program("h2spec")) else { return };
-    let authority = tls::Authority::generate("shop").expect("an authority");
+    let authority = tls::Authority::generate("shop").expect("the CA is generated");
     let names = ["shop.example", "127.0.0.1"].map(str::to_owned);
-    let certificate = authority.issue(&names).expect("a certificate");
-    let folder = tempfile::tempdir().expect("a folder");
+    let certificate = authority.issue(&names).expect("the CA issues a certificate");
+    let folder = tempfile::tempdir().expect("the temporary directory is created");
     let trusted = folder.path().join("ca.pem");
-    std::fs::write(&trusted, &authority.certificate_pem).expect("written");
+    std::fs::write(&trusted, &authority.certificate_pem).expect("the file is written");
     let fleet = Fleet::builder().controllers(1).agents(0);
     let fleet = fleet.controller_flag("--traffic-addresses 127.1.0.0/24");
     let fleet = fleet.controller_flag(&format!("--webhook-ca {}", trusted.display())).start().await;
-    let proxy = fleet.start_kept_proxy("proxy").await.expect("a proxy");
+    let proxy = fleet.start_kept_proxy("proxy").await.expect("the proxy starts");
     let clients = Clients::new(&python, &fleet)
         .with("LISTENER_PORT", &free())
         .with("H2SPEC", &h2spec.display().to_string())
-        .with("KEEPER", &proxy.pid().expect("it runs").to_string())
+        .with("KEEPER", &proxy.pid().expect("the proxy is running").to_string())
         .with("TLS_PORT", &free())
         .with("TCP_PORT", &free())
         .with("UDP_PORT", &free())
@@ -215,19 +215,19 @@ async fn requests_go_where_rules_say_and_clients_come_back() {
 }
 
 fn free() -> String {
-    berth_tests::harness::port::reserve().expect("a free port").to_string()
+    berth_tests::harness::port::reserve().expect("a port is free").to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_issued_to_whom_a_host_belongs() {
     let (Some(python), Some(pebble)) = (require_aws_clients(), require_go_program("pebble")) else { return };
     let (directory, http, names) = (free(), free(), free());
-    let authority = tls::Authority::generate("acme").expect("an authority");
-    let certificate = authority.issue(&["127.0.0.1".to_owned()]).expect("a certificate");
-    let folder = tempfile::tempdir().expect("a folder");
+    let authority = tls::Authority::generate("acme").expect("the CA is generated");
+    let certificate = authority.issue(&["127.0.0.1".to_owned()]).expect("the CA issues a certificate");
+    let folder = tempfile::tempdir().expect("the temporary directory is created");
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
-        std::fs::write(&path, text).expect("written");
+        std::fs::write(&path, text).expect("the file is written");
         path.display().to_string()
     };
     let settings = serde_json::json!({ "pebble": {
@@ -235,10 +235,10 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
         "managementListenAddress": format!("127.0.0.1:{}", free()),
         "certificate": write("certificate", &certificate.certificate_pem),
         "privateKey": write("key", &certificate.key_pem),
-        "httpPort": http.parse::<u16>().expect("a port"),
+        "httpPort": http.parse::<u16>().expect("the port is a number"),
         "tlsPort": 5001,
     }});
-    let log = std::fs::File::create(folder.path().join("log")).expect("a log");
+    let log = std::fs::File::create(folder.path().join("log")).expect("the log file is created");
     let mut server = Place::Here
         .command()
         .arg(pebble)
@@ -246,10 +246,10 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
         .args(["-dnsserver", &format!("127.0.0.1:{names}")])
         // Skip Pebble's artificial delays. Validation stays as strict as that of a real ACME server.
         .env("PEBBLE_VA_NOSLEEP", "1")
-        .stderr(log.try_clone().expect("the same"))
+        .stderr(log.try_clone().expect("the file handle is cloned"))
         .stdout(log)
         .spawn()
-        .expect("it starts");
+        .expect("Pebble starts");
     // Wait for Pebble, which generates keys before it listens: a failed order is retried only after a minute.
     until("Pebble listens", Duration::from_secs(60), async || {
         Ok(std::net::TcpStream::connect(format!("127.0.0.1:{directory}")).map(drop)?)
@@ -261,10 +261,10 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
     let mut fleet = fleet.start().await;
     // Pebble rejects one nonce in twenty. After several in a row, the controller starts the order again.
     fleet.allow("badNonce");
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     let clients = Clients::new(&python, &fleet).with("NAMES_PORT", &names).with("HTTP_PORT", &http);
     clients.with("TLS_PORT", &free()).run("certificates.py").await;
-    server.kill().and_then(|()| server.wait()).expect("it ends");
+    server.kill().and_then(|()| server.wait()).expect("Pebble stops");
     drop(proxy);
     fleet.finish().await;
 }

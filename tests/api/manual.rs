@@ -55,7 +55,7 @@ fn the_generated_references_are_current() {
 }
 
 fn clients(python: &Path, fleet: &Fleet, suite: &str) -> Clients {
-    let home = fleet.ca_file().parent().expect("it is in a folder").display().to_string();
+    let home = fleet.ca_file().parent().expect("the CA file has a parent directory").display().to_string();
     Clients::new(python, fleet)
         .with("SUITE", suite)
         .with("LISTENER_PORT", &super::free())
@@ -64,5 +64,10 @@ fn clients(python: &Path, fleet: &Fleet, suite: &str) -> Clients {
 }
 
 fn binaries() -> String {
-    binary::path("berth").expect("it is built").parent().expect("it is in a folder").display().to_string()
+    binary::path("berth")
+        .expect("the CLI is built")
+        .parent()
+        .expect("the binary has a parent directory")
+        .display()
+        .to_string()
 }

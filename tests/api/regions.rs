@@ -26,20 +26,23 @@ async fn regions_do_not_see_one_another() {
 async fn command_line(fleet: &Fleet) {
     let names = async |arguments: &[&str]| {
         let told = fleet.berth(&[&["cluster", "list", "--output", "name"], arguments].concat()).await;
-        told.expect("listed").lines().map(str::to_owned).collect::<Vec<_>>()
+        told.expect("the clusters are listed").lines().map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(names(&[]).await, ["default", "shop"]);
     assert_eq!(names(&["--region", "us-east-1"]).await, ["default", "shop"]);
     assert_eq!(names(&["--region", ELSEWHERE]).await, ["default"]);
     assert!(names(&["--region", "ap-south-1"]).await.is_empty());
     for (region, expected) in [("mars-north-1", "is not enabled"), ("Mars", "is not a valid region")] {
-        let refused = fleet.berth_output(&["ps", "--region", region]).await.expect("it runs");
+        let refused = fleet.berth_output(&["ps", "--region", region]).await.expect("the CLI runs");
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(!refused.status.success() && said.contains(expected), "{region}: {said}");
     }
     // Access keys belong to the installation, not to a region.
     let keys = async |arguments: &[&str]| {
-        fleet.berth(&[&["key", "list", "--output", "name"], arguments].concat()).await.expect("listed")
+        fleet
+            .berth(&[&["key", "list", "--output", "name"], arguments].concat())
+            .await
+            .expect("the keys are listed")
     };
     assert_eq!(keys(&[]).await, keys(&["--region", ELSEWHERE]).await);
 }

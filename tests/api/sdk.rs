@@ -32,8 +32,8 @@ async fn register(ecs: &Client, family: &str) -> String {
         .port_mappings(port)
         .build();
     let call = ecs.register_task_definition().family(family).container_definitions(container);
-    let reply = call.send().await.expect("a definition that is right");
-    reply.task_definition.and_then(|made| made.task_definition_arn).expect("an ARN")
+    let reply = call.send().await.expect("the task definition is valid");
+    reply.task_definition.and_then(|made| made.task_definition_arn).expect("the response has an ARN")
 }
 
 /// Waits until the service has `count` running tasks and one deployment.
@@ -54,26 +54,27 @@ async fn the_sdk_for_rust_leads_a_service_through_its_life() {
     let ecs = client(&fleet);
     let tag = Tag::builder().key("team").value("a").build();
     let cluster = ecs.create_cluster().cluster_name("life").tags(tag.clone()).send().await.unwrap();
-    let cluster = cluster.cluster.expect("a cluster");
+    let cluster = cluster.cluster.expect("the response has a cluster");
     assert_eq!(cluster.status(), Some("ACTIVE"));
     assert_eq!(cluster.tags(), std::slice::from_ref(&tag));
 
     let first = register(&ecs, "web").await;
     let made = ecs.create_service().service_name("web").task_definition("web").desired_count(2).tags(tag);
-    let service = made.client_token("once").send().await.unwrap().service.expect("a service");
+    let service =
+        made.client_token("once").send().await.unwrap().service.expect("the response has a service");
     assert_eq!(service.task_definition(), Some(first.as_str()));
     assert_eq!(service.launch_type(), Some(&LaunchType::Ec2));
     assert_eq!(service.scheduling_strategy(), Some(&SchedulingStrategy::Replica));
     steady(&ecs, 2).await;
     let waited = ecs.wait_until_services_stable();
-    waited.services("web").wait(AT_ONCE).await.expect("stable at the first look");
+    waited.services("web").wait(AT_ONCE).await.expect("the service is stable at the first poll");
 
     let second = register(&ecs, "web").await;
     let updated = ecs.update_service().service("web").task_definition(&second).send().await.unwrap();
-    assert_eq!(updated.service.expect("a service").task_definition(), Some(second.as_str()));
+    assert_eq!(updated.service.expect("the response has a service").task_definition(), Some(second.as_str()));
     steady(&ecs, 2).await;
     let listed = ecs.list_tasks().service_name("web").send().await.unwrap();
-    let arns = listed.task_arns.expect("a list");
+    let arns = listed.task_arns.expect("the response has task ARNs");
     let tasks = ecs.describe_tasks().set_tasks(Some(arns.clone())).send().await.unwrap();
     assert_eq!((tasks.tasks().len(), tasks.failures().len()), (2, 0));
     for task in tasks.tasks() {
@@ -81,7 +82,7 @@ async fn the_sdk_for_rust_leads_a_service_through_its_life() {
         assert_eq!(task.group(), Some("service:web"));
         assert!(task.started_at().is_some() && task.version > 1);
     }
-    ecs.wait_until_tasks_running().set_tasks(Some(arns)).wait(AT_ONCE).await.expect("running");
+    ecs.wait_until_tasks_running().set_tasks(Some(arns)).wait(AT_ONCE).await.expect("the tasks are running");
 
     ecs.delete_service().service("web").force(true).send().await.unwrap();
     until("the service is gone", DEADLINE, async || {
@@ -91,7 +92,7 @@ async fn the_sdk_for_rust_leads_a_service_through_its_life() {
         Ok(())
     })
     .await;
-    ecs.wait_until_services_inactive().services("web").wait(AT_ONCE).await.expect("inactive");
+    ecs.wait_until_services_inactive().services("web").wait(AT_ONCE).await.expect("the service is inactive");
     ecs.delete_cluster().cluster("life").send().await.unwrap();
     fleet.finish().await;
 }
@@ -115,7 +116,15 @@ async fn the_sdk_for_rust_runs_a_task_to_its_end() {
     assert!(other.is_conflict_exception(), "{other:?}");
 
     for task in &started {
-        let stopped = ecs.stop_task().task(task).reason("enough").send().await.unwrap().task.expect("a task");
+        let stopped = ecs
+            .stop_task()
+            .task(task)
+            .reason("enough")
+            .send()
+            .await
+            .unwrap()
+            .task
+            .expect("the response has a task");
         assert_eq!(stopped.desired_status(), Some("STOPPED"));
     }
     until("the tasks have stopped", DEADLINE, async || {
@@ -130,7 +139,11 @@ async fn the_sdk_for_rust_runs_a_task_to_its_end() {
         Ok(())
     })
     .await;
-    ecs.wait_until_tasks_stopped().set_tasks(Some(started)).wait(AT_ONCE).await.expect("stopped");
+    ecs.wait_until_tasks_stopped()
+        .set_tasks(Some(started))
+        .wait(AT_ONCE)
+        .await
+        .expect("the tasks have stopped");
     fleet.finish().await;
 }
 

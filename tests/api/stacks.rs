@@ -13,7 +13,7 @@ async fn run(program: &str) {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(0).start().await;
     let clients = Clients::new(&python, &fleet)
-        .with("BERTH", &binary::path("berth").expect("it is built").display().to_string())
+        .with("BERTH", &binary::path("berth").expect("the CLI is built").display().to_string())
         .with("BERTH_ENDPOINTS", fleet.controller_address(0))
         .with("BERTH_HOME", &fleet.scratch("identity").display().to_string());
     clients.run(program).await;

@@ -40,7 +40,7 @@ pub(crate) async fn measure() {
         .await;
     fleet.register("web", "1", &[]).await.expect("register a task definition");
     for number in 0..TASKS / TASKS_A_SERVICE {
-        let count = i32::try_from(TASKS_A_SERVICE).expect("a few thousand");
+        let count = i32::try_from(TASKS_A_SERVICE).expect("the count fits an i32");
         let family = format!("web-{number}");
         fleet.register(&family, "1", &[]).await.expect("register a task definition");
         fleet.create_service(&ServiceSpec::new(&family, count)).await.expect("create a service");
@@ -129,7 +129,7 @@ async fn run(what: &str, count: usize, mut caller: impl FnMut() -> Call) {
             anyhow::Ok(took)
         }
     });
-    let took = futures::future::try_join_all(callers).await.expect("every call is answered");
+    let took = futures::future::try_join_all(callers).await.expect("every call succeeds");
     let elapsed = began.elapsed();
     let mut took: Vec<Duration> = took.into_iter().flatten().collect();
     took.sort_unstable();

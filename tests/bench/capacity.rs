@@ -15,12 +15,15 @@ pub(crate) async fn measure() {
     let fleet = Fleet::builder().agents(0).test_driver().start().await;
     let create = ["capacity", "create", "pool", "--max", "20", "--shape", "small"];
     until("the group is created", LIMIT, async || fleet.berth(&create).await).await;
-    fleet.register_sized("web", 1000).await.expect("a task definition");
-    fleet.create_service(&ServiceSpec::new("web", 0)).await.expect("a service");
+    fleet.register_sized("web", 1000).await.expect("register a task definition");
+    fleet.create_service(&ServiceSpec::new("web", 0)).await.expect("create a service");
     let mut delays = Vec::new();
     for round in 0..ROUNDS {
-        let began = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
-        fleet.scale("web", i32::try_from(round).expect("few rounds") + 1).await.expect("one more task");
+        let began = SystemTime::UNIX_EPOCH.elapsed().expect("the clock is after 1970").as_millis();
+        fleet
+            .scale("web", i32::try_from(round).expect("the round fits an i32") + 1)
+            .await
+            .expect("scale the service");
         let called = until("the driver is called", LIMIT, async || {
             fleet.test_driver().calls_of("create").get(round).map(|call| call.unix_ms).context("not yet")
         })

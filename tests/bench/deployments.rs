@@ -11,7 +11,7 @@ const DEPLOYMENTS: u32 = 20;
 
 pub(crate) async fn measure() {
     for tasks in [1, 6] {
-        roll(tasks).await.expect("measured");
+        roll(tasks).await.expect("the benchmark completes");
     }
 }
 

@@ -68,7 +68,7 @@ async fn fleet() -> Fleet {
 
 async fn place(fleet: &Fleet, label: &str) {
     let began = Instant::now();
-    let count = i32::try_from(TASKS).expect("a few thousand");
+    let count = i32::try_from(TASKS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
     for (stage, counts_pending) in [("placed", true), ("running", false)] {
         just_until(stage, DEADLINE, async || {

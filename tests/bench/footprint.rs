@@ -34,7 +34,7 @@ async fn tasks() {
     for number in 1..=SERVICES {
         let family = format!("web-{number}");
         fleet.register(&family, "1", &[]).await.expect("register a task definition");
-        let count = i32::try_from(TASKS_A_SERVICE).expect("a few thousand");
+        let count = i32::try_from(TASKS_A_SERVICE).expect("the count fits an i32");
         fleet.create_service(&ServiceSpec::new(&family, count)).await.expect("create a service");
         until("all tasks run", DEADLINE, async || {
             let cluster = fleet.api().cluster().await?;

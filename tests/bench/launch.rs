@@ -46,7 +46,7 @@ pub(crate) async fn one_by_one() {
     let end = Instant::now() + BUDGET;
     while tasks.len() < ROUNDS && Instant::now() < end {
         let began = Instant::now();
-        tokio::task::spawn_blocking(run_bare).await.expect("it does not panic");
+        tokio::task::spawn_blocking(run_bare).await.expect("docker run does not panic");
         bare.push(began.elapsed());
         Engine::local().remove_labelled(LABEL);
         let request = ecs::RunTaskRequest { task_definition: Some("one".to_owned()), ..Default::default() };
@@ -76,13 +76,14 @@ pub(super) async fn run_task(fleet: &Fleet, request: ecs::RunTaskRequest) -> Dur
 async fn launch(fleet: &Fleet, request: ecs::RunTaskRequest) -> Launch {
     let mut api = fleet.api();
     let (began, began_ms) = (Instant::now(), Clock::system().unix_ms());
-    let started = api.tasks.run_task(request).await.expect("there is room").into_inner();
+    let started =
+        api.tasks.run_task(request).await.expect("the cluster has capacity for the task").into_inner();
     let task = started.tasks[0].task_arn().to_owned();
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let running = loop {
         ticks.tick().await;
-        let found = api.task(&task).await.expect("it is there");
+        let found = api.task(&task).await.expect("the task exists");
         if found.last_status() == "RUNNING" {
             break found;
         }
@@ -93,7 +94,7 @@ async fn launch(fleet: &Fleet, request: ecs::RunTaskRequest) -> Launch {
             .map(|at| Timestamp::from_message(&at.expect("a running task has these times")).unix_ms());
     let parts_ms = [begun_ms - began_ms, pulled_ms - begun_ms, started_ms - pulled_ms, seen_ms - started_ms];
     let stop = ecs::StopTaskRequest { task: Some(task), ..Default::default() };
-    api.tasks.stop_task(stop).await.expect("it is there");
+    api.tasks.stop_task(stop).await.expect("the task exists");
     until("it has stopped", Duration::from_secs(60), async || {
         let left = fleet.all_containers()?.len();
         anyhow::ensure!(left == 0, "{left} containers run");
@@ -127,7 +128,7 @@ async fn service() -> Duration {
     let fleet = Fleet::builder().start().await;
     fleet.register("web", "1", &[]).await.expect("register a task definition");
     let began = Instant::now();
-    let count = i32::try_from(CONTAINERS).expect("a few");
+    let count = i32::try_from(CONTAINERS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
     just_until("all run", Duration::from_secs(300), async || {
         fleet.running("web", CONTAINERS).await.map(drop)

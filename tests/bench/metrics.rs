@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_secs(130);
 
 pub(crate) async fn measure() {
     for (image, what) in [("sim/quiet", "nothing is known of"), ("sim/cpu:1", "the use is known of")] {
-        let (cpu, memory_kib) = with(image).await.expect("measured");
+        let (cpu, memory_kib) = with(image).await.expect("the benchmark completes");
         let what = format!("10,000 tasks, {what}");
         report(&format!("{what}: CPU of the controller"), &format!("{cpu:.1} %"));
         report(&format!("{what}: its memory"), &format!("{} MiB", memory_kib / 1024));

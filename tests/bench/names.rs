@@ -19,16 +19,16 @@ const CALLS: u32 = 5_000;
 
 pub(crate) async fn measure() {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
-    let client = fleet.build_client("e2e/names/ask.c").expect("built");
-    fleet.meet_in("shop").await.expect("a namespace");
+    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
+    let client = fleet.build_client("e2e/names/ask.c").expect("build the test client");
+    fleet.meet_in("shop").await.expect("create a namespace");
     for family in ["api", "client"] {
-        fleet.register_named(family, NetworkMode::Awsvpc).await.expect("register");
+        fleet.register_named(family, NetworkMode::Awsvpc).await.expect("register a task definition");
     }
-    let to = fleet.start_addressed("api", 1, &[]).await.expect("start");
+    let to = fleet.start_addressed("api", 1, &[]).await.expect("start the server task");
     let (_, address) = until("a task runs", SOON, async || fleet.addressed(&to).await).await;
-    fleet.create_named("api", 1, Some(&[])).await.expect("create");
-    let from = fleet.start_addressed("client", 0, &[]).await.expect("start");
+    fleet.create_named("api", 1, Some(&[])).await.expect("create a service");
+    let from = fleet.start_addressed("client", 0, &[]).await.expect("start the client task");
     let (from, _) = until("the client runs", SOON, async || fleet.addressed(&from).await).await;
     until("the service is reached", SOON, async || {
         let seen = fleet.ask(&from, &client, "api", 1)?;
@@ -36,7 +36,7 @@ pub(crate) async fn measure() {
         Ok(())
     })
     .await;
-    let seen = fleet.ask(&from, &client, "api", LOOKUPS).expect("asked");
+    let seen = fleet.ask(&from, &client, "api", LOOKUPS).expect("run the lookups");
     report("names: lookups, both types at once", &of(seen));
     report(&format!("names: the longest of {LOOKUPS}"), &format!("{} ms", seen.longest_ms));
     match beside(&fleet, &client) {
@@ -63,7 +63,7 @@ fn of(seen: Asked) -> String {
 
 /// Returns the mean duration of a call to `name`, in microseconds.
 fn call(fleet: &Fleet, from: &Task, client: &Path, name: &str) -> u64 {
-    let seen = fleet.fetch(from, client, name, CALLS).expect("asked");
+    let seen = fleet.fetch(from, client, name, CALLS).expect("run the calls");
     assert_eq!(seen.failures, 0, "{seen:?}");
     seen.total_us / seen.times
 }

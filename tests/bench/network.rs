@@ -54,7 +54,7 @@ pub(crate) async fn measure() {
     let host = fleet.address(Member::Agent(1));
     let server = |line: &[&str]| fleet.on_host(Member::Agent(1), line);
     let client = |line: &[&str]| fleet.on_host(Member::Agent(0), line);
-    show("between two hosts", &between(&host, server, client).expect("measured"));
+    show("between two hosts", &between(&host, server, client).expect("the measurement completes"));
     show("between two tasks, plain route", &of_tasks(&fleet).await);
     fleet.finish().await;
     let fleet = start(Fleet::builder().on_hosts_apart()).await;
@@ -79,7 +79,7 @@ async fn of_tasks(fleet: &Fleet) -> String {
     let (to, address) = task(fleet, 1).await;
     let server = |line: &[&str]| fleet.in_task(&to, line);
     let client = |line: &[&str]| fleet.in_task(&from, line);
-    between(&address, server, client).expect("measured")
+    between(&address, server, client).expect("the measurement completes")
 }
 
 async fn task(fleet: &Fleet, agent: usize) -> (Task, String) {
@@ -100,7 +100,7 @@ fn between(
 }
 
 fn show(what: &str, printed: &str) {
-    let (rate, trip) = printed.trim().split_once(' ').expect("two figures");
+    let (rate, trip) = printed.trim().split_once(' ').expect("the client prints two numbers");
     report(&format!("network: {what}"), &format!("{rate} MB/s"));
     report(&format!("network: {what}, round trip"), &format!("{trip} us"));
 }

@@ -85,7 +85,7 @@ async fn measure_one<S: System>(options: &Options) {
         return;
     }
     let site = Site::start().await.expect("start three hosts");
-    let baseline = memory::Usage::of(&site).await.expect("read the memory of the engines");
+    let baseline = memory::Usage::of(&site).await.expect("read the memory of the Docker daemons");
     match Box::pin(S::start(&site)).await {
         Ok(system) => Box::pin(scenario::run(&site, &system, options, baseline)).await,
         Err(error) if S::NAME == berth::Berth::NAME => panic!("Berth does not start: {error:#}"),

@@ -29,7 +29,7 @@ pub(crate) async fn measure() {
     let idle_kib = fleet.memory_kib(Member::Controller(leader)).unwrap_or(0);
     fleet.register("web", "1", &[]).await.expect("register a task definition");
     let began = Instant::now();
-    let count = i32::try_from(TASKS).expect("a few thousand");
+    let count = i32::try_from(TASKS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
     just_until("all tasks are placed", DEADLINE, async || {
         placed(&fleet, |it| it.pending_count() + it.running_count()).await
@@ -39,7 +39,8 @@ pub(crate) async fn measure() {
     just_until("all tasks run", DEADLINE, async || placed(&fleet, |it| it.running_count()).await).await;
     report(&format!("{TASKS} tasks over {INSTANCES} instances: running"), &rate(TASKS, began.elapsed()));
     let full_kib = fleet.memory_kib(Member::Controller(leader)).unwrap_or(0);
-    let bytes = full_kib.saturating_sub(idle_kib) * 1024 / u64::try_from(TASKS).expect("a few thousand");
+    let bytes =
+        full_kib.saturating_sub(idle_kib) * 1024 / u64::try_from(TASKS).expect("the count fits a u64");
     report("memory of the leader, for each task", &format!("{bytes} bytes"));
 }
 

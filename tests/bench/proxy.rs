@@ -49,9 +49,11 @@ pub(crate) async fn measure() {
         return;
     }
     berth_process::files::open_as_many_as_allowed();
-    let own = output(Command::new("taskset").args(["-p", &std::process::id().to_string()])).expect("a mask");
-    Box::pin(compare()).await.expect("measured");
-    pin(own.split_whitespace().last().expect("a mask")).expect("it was allowed before");
+    let own = output(Command::new("taskset").args(["-p", &std::process::id().to_string()]))
+        .expect("taskset prints the CPU mask");
+    Box::pin(compare()).await.expect("the benchmark completes");
+    pin(own.split_whitespace().last().expect("taskset's output ends with the CPU mask"))
+        .expect("the original CPU mask is valid");
 }
 
 async fn compare() -> Result<()> {

@@ -68,11 +68,11 @@ async fn run(hosts: usize) -> Figures {
     let mut run = Run { simulation, hosts, timeout, idle: Usage::default(), figures: Vec::new() };
     run.record("set-up, s", began.elapsed().as_secs_f64());
     pause(SETTLE).await;
-    run.idle().await.expect("idle");
-    Box::pin(run.changes()).await.expect("one change");
+    run.idle().await.expect("measure the idle phase");
+    Box::pin(run.changes()).await.expect("measure single changes");
     Box::pin(run.reconnect()).await.expect("all hosts reconnect");
     Box::pin(run.count_metrics()).await.expect("list the metrics");
-    Box::pin(run.fail_over()).await.expect("leader killed");
+    Box::pin(run.fail_over()).await.expect("measure a failover");
     run.count_damage().await.expect("read the controllers' metrics");
     run.figures
 }

@@ -22,7 +22,8 @@ pub(crate) async fn measure_sizes() {
             (format!("R{number}"), json!({"Type": "AWS::Logs::LogGroup", "DependsOn": before}))
         });
         let template = json!({"Resources": resources.collect::<Map<_, _>>()}).to_string();
-        let time = create(&fleet, &format!("size{count}"), template, &[]).await.expect("measured");
+        let time =
+            create(&fleet, &format!("size{count}"), template, &[]).await.expect("the stack is created");
         report(&format!("stack of {count} resources"), &format!("{:.2} s", time.as_secs_f64()));
     }
     fleet.finish().await;
@@ -34,9 +35,9 @@ pub(crate) async fn measure_pattern() {
         return;
     }
     let fleet = Fleet::builder().controllers(3).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
+    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
     let template = include_str!("fargate-pattern.yaml").to_owned();
-    let time = create(&fleet, "Shop", template, &[]).await.expect("measured");
+    let time = create(&fleet, "Shop", template, &[]).await.expect("the stack is created");
     report("stack of CDK's load-balanced Fargate pattern", &format!("{:.2} s", time.as_secs_f64()));
     drop(proxy);
     fleet.finish().await;

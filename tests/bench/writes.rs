@@ -70,9 +70,9 @@ struct Round {
 pub(crate) async fn measure() {
     let fleet = Fleet::builder().agents(0).controller_flag("--calls-per-key 1000000").start().await;
     let ca_file = fleet.ca_file();
-    let dir = ca_file.parent().expect("a file is in a folder");
+    let dir = ca_file.parent().expect("the CA file has a parent directory");
     let pids = (0..3).filter_map(|number| fleet.pid(Member::Controller(number))).collect();
-    let connections = connections(&fleet).await.expect("a controller leads");
+    let connections = connections(&fleet).await.expect("the controllers have a leader");
     let mut stores = vec![Store { name: "Berth", connections, pids, written: Arc::default() }];
     let mut running = Vec::new();
     for (name, has_tls) in [("etcd", true), ("etcd without TLS", false)] {

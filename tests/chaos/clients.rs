@@ -142,7 +142,10 @@ impl Clients {
         let outcome =
             response.map_or(Outcome::Unknown, |result| result.unwrap_or_else(|status| classify(&status)));
         let mut records = self.records();
-        let operation = &mut records.histories.get_mut(&key).expect("it waits for this operation")[at];
+        let operation = &mut records
+            .histories
+            .get_mut(&key)
+            .expect("a history is not removed while an operation is pending")[at];
         (operation.outcome, operation.returned) = (outcome, Some(self.origin.elapsed()));
         outcome
     }

@@ -105,7 +105,8 @@ async fn damage_is_found_by_a_read_and_by_the_scrub_and_repaired_from_a_peer() {
         let controllers = fleet.api().controllers().await?;
         let first = controllers.into_iter().find(|one| one.address == fleet.controller_address(0));
         let request = RemoveControllerRequest { controller_id: first.context("it is gone")?.controller_id };
-        let rejection = fleet.api().admin.remove_controller(request).await.expect_err("it has the only copy");
+        let rejection =
+            fleet.api().admin.remove_controller(request).await.expect_err("the controller has the only copy");
         ensure!(rejection.message().contains("only reachable copy of 1 blobs"), "{rejection}");
         Ok(())
     })
@@ -129,7 +130,7 @@ async fn a_push_that_does_not_fit_is_rejected_and_leaves_the_disk_to_raft() {
     // On so small a disk, blobs may use three sixteenths of the space, less what other data uses.
     let large = Layer::random(3, 48 * MIB);
     until("the registry says that it is full", SOON, async || {
-        let error = Client::of(&fleet, 0).push_blob(APP, &large).await.expect_err("it does not fit");
+        let error = Client::of(&fleet, 0).push_blob(APP, &large).await.expect_err("the layer does not fit");
         ensure!(format!("{error:#}").contains("full"), "{error:#}");
         Ok(())
     })

@@ -44,7 +44,8 @@ async fn done(fleet: &Fleet, expected: ServiceDeploymentStatus) {
 /// Sends `requests` requests, and returns how many of them `revision` served.
 fn answered(at: SocketAddr, revision: &str, requests: usize) -> usize {
     let (wanted, mut kept) = (format!("revision={revision}\n"), None);
-    let answers = (0..requests).filter(|_| read(at, "/", &mut kept).expect("an answer").contains(&wanted));
+    let answers =
+        (0..requests).filter(|_| read(at, "/", &mut kept).expect("the request succeeds").contains(&wanted));
     answers.count()
 }
 
@@ -55,15 +56,17 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     }
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
     let proxies = [
-        fleet.start_proxy_beside(0).await.expect("a proxy"),
-        fleet.start_proxy_beside(1).await.expect("one"),
+        fleet.start_proxy_beside(0).await.expect("start a proxy"),
+        fleet.start_proxy_beside(1).await.expect("start a proxy"),
     ];
-    fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("register");
-    let pair = Box::pin(fleet.make_pair("shop")).await.expect("a load balancer");
+    fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("register a task definition");
+    let pair = Box::pin(fleet.make_pair("shop")).await.expect("create a load balancer");
     let blue_green = strategy(ecs::DeploymentStrategy::BlueGreen);
-    fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("a service");
+    fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("create the service");
     done(&fleet, ServiceDeploymentStatus::Successful).await;
-    let hosts = [0, 1].map(|agent| fleet.address(Member::Agent(agent)).parse::<Ipv4Addr>().expect("one"));
+    let hosts = [0, 1].map(|agent| {
+        fleet.address(Member::Agent(agent)).parse::<Ipv4Addr>().expect("the host has an IPv4 address")
+    });
     let at = hosts.map(|host| SocketAddr::from((host, pair.port)));
     for at in at {
         until("its tasks get requests", SOON, async || read(at, "/", &mut None).map(drop)).await;
@@ -73,20 +76,30 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     let client = Client::asks(at[0], "/");
     let mut groups = Vec::new();
     for _ in 0..DEPLOYMENTS {
-        fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("an update");
+        fleet.shift("shop", 2, &pair, blue_green.clone()).await.expect("update the service");
         done(&fleet, ServiceDeploymentStatus::Successful).await;
-        let last = status(&fleet).await.expect("described");
-        let arn = last.target_service_revision.expect("a target").arn().to_owned();
+        let last = status(&fleet).await.expect("describe the deployment");
+        let arn =
+            last.target_service_revision.expect("the deployment has a target revision").arn().to_owned();
         let request = ecs::DescribeServiceRevisionsRequest { service_revision_arns: vec![arn] };
-        let found = fleet.api().service_deployments.describe_service_revisions(request).await.expect("known");
+        let found = fleet
+            .api()
+            .service_deployments
+            .describe_service_revisions(request)
+            .await
+            .expect("describe the service revision");
         let revision = found.into_inner().service_revisions.remove(0);
-        let resolved = revision.resolved_configuration.expect("it has two").load_balancers.remove(0);
+        let resolved = revision
+            .resolved_configuration
+            .expect("the revision has a resolved configuration")
+            .load_balancers
+            .remove(0);
         groups.push(resolved.target_group_arn().to_owned());
     }
     assert!(groups.windows(2).all(|two| two[0] != two[1]), "{groups:?}");
 
     // A canary deployment, with a hook that pauses it before each traffic shift.
-    fleet.register("shop", "2", &[("REVISION", "1")]).await.expect("register");
+    fleet.register("shop", "2", &[("REVISION", "1")]).await.expect("register a task definition");
     let hook = ecs::DeploymentLifecycleHook {
         target_type: Some(ecs::DeploymentLifecycleHookTargetType::Pause.into()),
         lifecycle_stages: vec![Stage::PreProductionTrafficShift.into()],
@@ -100,7 +113,7 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
         lifecycle_hooks: vec![hook],
         ..strategy(ecs::DeploymentStrategy::Canary)
     };
-    fleet.shift("shop", 2, &pair, canary).await.expect("an update");
+    fleet.shift("shop", 2, &pair, canary).await.expect("update the service");
     let waiting = async |hooks: usize| {
         let last = status(&fleet).await?;
         ensure!(last.lifecycle_hook_details.len() == hooks, "{last:?}");
@@ -109,13 +122,19 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
         anyhow::Ok((last.service_deployment_arn.clone(), hook.hook_id.clone(), last))
     };
     let go_on = async |hooks: usize, action: Action| {
-        let (service_deployment_arn, hook_id, _) = waiting(hooks).await.expect("it waits");
+        let (service_deployment_arn, hook_id, _) =
+            waiting(hooks).await.expect("the deployment is paused at the hook");
         let request = ecs::ContinueServiceDeploymentRequest {
             service_deployment_arn,
             hook_id,
             action: Some(action.into()),
         };
-        fleet.api().service_deployments.continue_service_deployment(request).await.expect("it goes on");
+        fleet
+            .api()
+            .service_deployments
+            .continue_service_deployment(request)
+            .await
+            .expect("continue the deployment");
     };
     until("it is ready", LATER, async || waiting(1).await.map(drop)).await;
     assert_eq!(answered(at[0], "1", 100), 0, "nobody gets it yet");
@@ -126,7 +145,11 @@ async fn traffic_moves_to_a_new_version_and_back_and_no_request_fails() {
     .await;
     go_on(1, Action::Continue).await;
     until("some get it", SOON, async || waiting(2).await.map(drop)).await;
-    let told = status(&fleet).await.expect("described").target_service_revision.expect("a target");
+    let told = status(&fleet)
+        .await
+        .expect("describe the deployment")
+        .target_service_revision
+        .expect("the deployment has a target revision");
     assert_eq!(told.requested_production_traffic_weight, Some(5.0));
     for at in at {
         let got = answered(at, "1", REQUESTS);

@@ -100,7 +100,7 @@ async fn up(laptop: &Laptop<'_>) {
     let first = laptop.succeed("up web . --min 2").await;
     assert!(first.notes.contains("2 of 2 layers uploaded"), "{}", first.notes);
     until_served(fleet, &first.result, "default").await;
-    let tasks = fleet.api().tasks(Some("web")).await.expect("a list");
+    let tasks = fleet.api().tasks(Some("web")).await.expect("list the tasks");
     let zones: BTreeSet<_> = tasks.iter().map(|task| task.availability_zone()).collect();
     assert_eq!(zones.len(), 2, "both hosts run it: {tasks:?}");
     assert!(tasks[0].containers[0].image().contains("/default/web@sha256:"), "{tasks:?}");
@@ -109,7 +109,7 @@ async fn up(laptop: &Laptop<'_>) {
     std::fs::remove_file(fleet.ca_file().with_file_name("cache/layers.json")).expect("the cache exists");
     let same = laptop.succeed("up web .").await;
     assert!(same.notes.contains("0 of 2 layers uploaded"), "{}", same.notes);
-    assert_eq!(fleet.service_deployments("web").await.expect("a list").len(), 1);
+    assert_eq!(fleet.service_deployments("web").await.expect("list the deployments").len(), 1);
 
     laptop.write("content", "second");
     let changed = laptop.succeed("up web . --build-arg NAME=second --detach").await;
@@ -136,12 +136,12 @@ async fn delete(laptop: &Laptop<'_>) {
     laptop.fail("image delete default/web --all", 1, "in use by default/web").await;
     laptop.succeed("image delete default/web --unused").await;
     assert_eq!(
-        images(laptop.fleet, "default/web").await.expect("a list").len(),
+        images(laptop.fleet, "default/web").await.expect("list the images").len(),
         2,
         "a rollback needs the first"
     );
     laptop.succeed("image delete shop/app:2").await;
-    assert!(images(laptop.fleet, "shop/app").await.expect("a list").is_empty());
+    assert!(images(laptop.fleet, "shop/app").await.expect("list the images").is_empty());
     laptop.succeed("image delete shop/app --all").await;
     laptop.succeed("image delete default/shop-inline:latest --force").await;
     let left = laptop.succeed("image list --output name").await.result;
@@ -200,7 +200,7 @@ fn archive(folder: &Path) -> String {
         ("config", config.to_string().into_bytes()),
         ("manifest.json", manifest.to_string().into_bytes()),
     ];
-    std::fs::create_dir_all(folder).expect("a folder");
+    std::fs::create_dir_all(folder).expect("the directory is created");
     for (name, content) in &files {
         std::fs::write(folder.join(name), content).expect("the file is written");
     }

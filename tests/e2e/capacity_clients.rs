@@ -22,7 +22,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 async fn json(fleet: &Fleet, line: &str) -> Value {
-    fleet.berth_json(&words(line)).await.expect("it succeeds")
+    fleet.berth_json(&words(line)).await.expect("the command succeeds")
 }
 
 /// Runs a CLI command that the cluster must reject, and returns its error output.
@@ -50,7 +50,7 @@ async fn create(fleet: &Fleet) {
     // Detach the capacity provider, as if `capacity create` had been interrupted before its last request.
     let none =
         ecs::PutClusterCapacityProvidersRequest { cluster: Some("default".to_owned()), ..Default::default() };
-    fleet.api().capacity_providers.put_cluster_capacity_providers(none).await.expect("it succeeds");
+    fleet.api().capacity_providers.put_cluster_capacity_providers(none).await.expect("the request succeeds");
     for _ in 0..2 {
         let group = &json(fleet, CREATE).await["group"];
         assert!(group["provider"]["isDefault"] == true && group["backsFargate"] == true, "{group}");
@@ -71,8 +71,14 @@ async fn view_as_others(fleet: &Fleet) {
     ] {
         let key = json(fleet, &format!("key create --role viewer --cluster {cluster}")).await;
         let mut command = fleet.berth_command(&words(line)).expect("the CLI runs");
-        command.env("BERTH_ACCESS_KEY_ID", key["accessKey"]["accessKeyId"].as_str().expect("a key"));
-        command.env("BERTH_SECRET_ACCESS_KEY", key["secretAccessKey"].as_str().expect("a key"));
+        command.env(
+            "BERTH_ACCESS_KEY_ID",
+            key["accessKey"]["accessKeyId"].as_str().expect("the output has an access key id"),
+        );
+        command.env(
+            "BERTH_SECRET_ACCESS_KEY",
+            key["secretAccessKey"].as_str().expect("the output has a secret key"),
+        );
         let output = command.output().await.expect("the CLI runs");
         let is_denied = String::from_utf8_lossy(&output.stderr).contains("AccessDenied");
         assert_eq!((output.status.success(), is_denied), (is_allowed, !is_allowed), "{line}: {output:?}");
@@ -85,21 +91,21 @@ async fn view_as_others(fleet: &Fleet) {
 
 /// Checks that a service without any capacity option starts a machine, and that `--wait` reports this.
 async fn first_service(fleet: &Fleet) {
-    fleet.register_sized("web", 512).await.expect("it succeeds");
+    fleet.register_sized("web", 512).await.expect("register a task definition");
     fleet.test_driver().set("create", Fault::PauseBefore);
     let mut command =
         fleet.berth_command(&words("service create web -t web --wait --timeout 2m")).expect("the CLI runs");
     let mut waiting = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the CLI runs");
-    let mut lines = BufReader::new(waiting.stderr.take().expect("it is piped")).lines();
+    let mut lines = BufReader::new(waiting.stderr.take().expect("stderr is piped")).lines();
     while !lines
         .next_line()
         .await
-        .expect("text")
+        .expect("the output is text")
         .expect("a machine starts")
         .contains("pool is starting 1 machine")
     {}
     fleet.test_driver().clear("create");
-    while lines.next_line().await.expect("text").is_some() {}
+    while lines.next_line().await.expect("the output is text").is_some() {}
     assert!(waiting.wait().await.expect("the CLI runs").success());
     let described = json(fleet, "capacity describe pool").await;
     assert!(described["machines"][0]["phase"] == "IN_SERVICE" && described["machines"][0]["taskCount"] == 1);

@@ -64,9 +64,10 @@ async fn a_compose_file_comes_up_with_one_command_and_changes_with_the_same() {
     }
     // Use a separate host, because only one installation at a time can serve a host's DNS names.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
+    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
     let port = 8088;
-    let shop = SocketAddr::new(fleet.address(Member::Agent(0)).parse().expect("an address"), port);
+    let shop =
+        SocketAddr::new(fleet.address(Member::Agent(0)).parse().expect("the host's address is valid"), port);
     let file = fleet.scratch("compose.yaml");
     let write = |revision: &str, more: &str| {
         let text = format!(

@@ -34,19 +34,22 @@ async fn names_secrets_and_configs_reach_the_container() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary directory is created");
     let file = folder.path().join("compose.yaml");
     let large: Vec<u8> = (0..=255).cycle().take(100_000).collect();
-    std::fs::write(&file, FILE).expect("written");
-    std::fs::write(folder.path().join(".env"), "SHOP_PASSWORD='pa$word-4711'").expect("written");
-    std::fs::write(folder.path().join("large.bin"), &large).expect("written");
-    fleet.berth(&["apply", "-f", file.to_str().expect("UTF-8")]).await.expect("applied");
+    std::fs::write(&file, FILE).expect("the file is written");
+    std::fs::write(folder.path().join(".env"), "SHOP_PASSWORD='pa$word-4711'").expect("the file is written");
+    std::fs::write(folder.path().join("large.bin"), &large).expect("the file is written");
+    fleet
+        .berth(&["apply", "-f", file.to_str().expect("the path is UTF-8")])
+        .await
+        .expect("apply the Compose file");
     let task = until("the task runs", LATER, async || fleet.running("shop-web", 1).await).await.remove(0);
     let run = async |script| {
         let output = fleet
             .berth_output(&["exec", "--force", task.task_arn(), "--", "sh", "-c", script])
             .await
-            .expect("it runs");
+            .expect("the CLI runs");
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     };

@@ -30,12 +30,12 @@ async fn register(fleet: &Fleet, family: &str, script: &str, cpu_units: u32) {
     let definition = json!({ "family": family, "containerDefinitions": [container] }).to_string();
     let registered =
         fleet.berth_piped(&["task-definition", "register", "-f", "-"], definition.as_bytes()).await;
-    assert!(registered.expect("it runs").status.success(), "{definition}");
+    assert!(registered.expect("the CLI runs").status.success(), "{definition}");
 }
 
 async fn serve(fleet: &Fleet, name: &str, count: &str) {
     let create = ["service", "create", name, "-t", name, "-n", count, "--enable-execute-command"];
-    fleet.berth(&create).await.expect("a service");
+    fleet.berth(&create).await.expect("create a service");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,28 +51,40 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
     for (name, count) in [("web", "2"), ("broken", "1"), ("huge", "1")] {
         serve(&fleet, name, count).await;
     }
-    fleet.berth(&["service", "wait", "web"]).await.expect("it runs");
+    fleet.berth(&["service", "wait", "web"]).await.expect("the service becomes stable");
     register(&fleet, "web", SAYS_SCRIPT, 64).await;
-    fleet.berth(&["service", "update", "web", "-t", "web", "--wait"]).await.expect("a second version");
+    fleet
+        .berth(&["service", "update", "web", "-t", "web", "--wait"])
+        .await
+        .expect("deploy the second revision");
 
-    let told = fleet.berth(&["console", "--no-browser"]).await.expect("a link");
+    let told = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
     let addresses = (0..3).map(|one| format!("http://{}/console/#login=", fleet.aws_address_of(one)));
     assert!(addresses.into_iter().any(|address| told.starts_with(&address)), "{told}");
 
-    let port = berth_tests::harness::port::reserve().expect("a port");
+    let port = berth_tests::harness::port::reserve().expect("a port is free");
     let url = format!("http://127.0.0.1:{port}");
-    let link = fleet.berth(&["console", "--no-browser", "--url", &url]).await.expect("a link");
+    let link =
+        fleet.berth(&["console", "--no-browser", "--url", &url]).await.expect("the CLI prints a login link");
     let mut person = Command::new("python3");
     person.arg(QUESTIONS).arg(link.trim()).arg(axe).args((0..3).map(|one| fleet.aws_address_of(one)));
-    let mut person =
-        person.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("python3");
-    let mut said = BufReader::new(person.stdout.take().expect("it is piped")).lines();
-    let mut told = person.stdin.take().expect("it is piped");
-    assert_eq!(said.next_line().await.expect("text").as_deref(), Some("kill"), "see above for what is wrong");
+    let mut person = person
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("python3 starts");
+    let mut said = BufReader::new(person.stdout.take().expect("stdout is piped")).lines();
+    let mut told = person.stdin.take().expect("stdin is piped");
+    assert_eq!(
+        said.next_line().await.expect("the output is text").as_deref(),
+        Some("kill"),
+        "see above for what is wrong"
+    );
     fleet.allow_disturbance();
     fleet.kill(Member::Controller(0));
-    told.write_all(b"killed\n").await.expect("it listens");
-    assert_eq!(said.next_line().await.expect("text").as_deref(), Some("all well"));
+    told.write_all(b"killed\n").await.expect("the script reads its input");
+    assert_eq!(said.next_line().await.expect("the output is text").as_deref(), Some("all well"));
     fleet.finish().await;
 }
 
@@ -84,19 +96,23 @@ async fn the_first_deployment_leads_from_no_cluster_to_a_response_and_a_shell() 
     let Some(axe) = require_browser() else { return };
     let mut fleet = Fleet::builder().controllers(1).agents(0).spare_agents(1).start().await;
     until("tokens can be created", SOON, async || fleet.join_token(&[]).await).await;
-    let port = berth_tests::harness::port::reserve().expect("a port");
-    let link = fleet.berth(&["console", "--no-browser"]).await.expect("a link");
+    let port = berth_tests::harness::port::reserve().expect("a port is free");
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
     let mut browser = Command::new("python3");
     browser.arg(DEPLOYMENT).arg(link.trim()).arg(axe).arg(port.to_string());
-    let mut browser = browser.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("python3");
-    let mut lines = BufReader::new(browser.stdout.take().expect("it is piped")).lines();
+    let mut browser = browser.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("python3 starts");
+    let mut lines = BufReader::new(browser.stdout.take().expect("stdout is piped")).lines();
 
-    let shown = lines.next_line().await.expect("text").expect("see above for what is wrong");
+    let shown = lines
+        .next_line()
+        .await
+        .expect("the output is text")
+        .expect("the script prints the join command (see its errors above)");
     let command: Vec<String> = shown.split_whitespace().skip(1).map(str::to_owned).collect();
-    fleet.join_host(&command, "a", &["--start", "none"]).await.expect("the command works");
-    fleet.start_joined_agent("a", "edge").await.expect("an agent");
-    let _proxy = fleet.start_joined_proxy("a", None).await.expect("a proxy");
-    let last = lines.next_line().await.expect("text");
+    fleet.join_host(&command, "a", &["--start", "none"]).await.expect("the join command succeeds");
+    fleet.start_joined_agent("a", "edge").await.expect("the agent starts");
+    let _proxy = fleet.start_joined_proxy("a", None).await.expect("the proxy starts");
+    let last = lines.next_line().await.expect("the output is text");
     assert_eq!(last.as_deref(), Some("all well"), "see above for what is wrong");
     fleet.finish().await;
 }
@@ -105,9 +121,9 @@ async fn the_first_deployment_leads_from_no_cluster_to_a_response_and_a_shell() 
 async fn a_stack_is_created_updated_and_deleted_and_a_schedule_runs() {
     let Some(axe) = require_browser() else { return };
     let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
-    let link = fleet.berth(&["console", "--no-browser"]).await.expect("a link");
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
     let status =
         Command::new("python3").arg(STACKS).arg(link.trim()).arg(axe).kill_on_drop(true).status().await;
-    assert!(status.expect("python3").success(), "see above for what is wrong");
+    assert!(status.expect("python3 starts").success(), "see above for what is wrong");
     fleet.finish().await;
 }

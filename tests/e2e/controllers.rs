@@ -112,7 +112,7 @@ async fn an_idle_cluster_takes_little_memory() {
     }
     let fleet = Fleet::builder().controllers(1).agents(1).start().await;
     for (member, most) in [(Member::Controller(0), 52), (Member::Agent(0), 16)] {
-        let mib = fleet.memory_kib(member).expect("it runs") / 1024;
+        let mib = fleet.memory_kib(member).expect("the process is running") / 1024;
         assert!(mib < most, "{member:?} takes {mib} MiB");
     }
     fleet.finish().await;
@@ -135,7 +135,7 @@ impl Voters {
     }
 
     fn id_of(&self, address: &str) -> String {
-        self.0.iter().find(|(_, of)| of == address).expect("it votes").0.clone()
+        self.0.iter().find(|(_, of)| of == address).expect("the controller is a voter").0.clone()
     }
 }
 

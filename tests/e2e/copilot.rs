@@ -35,8 +35,9 @@ variables: {EXIT_CODE: 0}";
 
 fn write(folder: &Path, path: &str, text: &str) {
     let path = folder.join(path);
-    std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
-    std::fs::write(path, text).expect("written");
+    std::fs::create_dir_all(path.parent().expect("the file has a parent directory"))
+        .expect("the directory is created");
+    std::fs::write(path, text).expect("the file is written");
 }
 
 /// Runs `berth apply`, and returns the lines of the plan that change something.

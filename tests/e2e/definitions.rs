@@ -91,13 +91,13 @@ async fn members_that_meet_in_a_definition_all_hold_inside() {
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     for (name, value) in [("db", "opens-the-door"), ("/s3/config/app.env", "FROM_FILE=file\nOWN=file")] {
-        fleet.berth(&["parameter", "put", name, value]).await.expect("put");
+        fleet.berth(&["parameter", "put", name, value]).await.expect("put a parameter");
     }
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), definition().to_string()).expect("it is written");
-    let path = file.path().to_str().expect("a path in UTF-8");
-    fleet.berth(&["task-definition", "register", "-f", path]).await.expect("registered");
-    let arn = fleet.start_addressed("crowded", 0, &[]).await.expect("started");
+    let file = tempfile::NamedTempFile::new().expect("the temporary file is created");
+    std::fs::write(file.path(), definition().to_string()).expect("the file is written");
+    let path = file.path().to_str().expect("the path is UTF-8");
+    fleet.berth(&["task-definition", "register", "-f", path]).await.expect("register the task definition");
+    let arn = fleet.start_addressed("crowded", 0, &[]).await.expect("start the task");
     let (task, _) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
     assert_eq!(task.health_status(), ecs::HealthStatus::Healthy);
     let printed = async |name: &str| {

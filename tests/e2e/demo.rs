@@ -21,7 +21,8 @@ const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 /// Locks this machine's task network, which only one agent per host can own and only these tests use. A file lock also
 /// excludes other test runs.
 pub(super) fn lock_task_network() -> File {
-    let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock")).expect("a lock file");
+    let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock"))
+        .expect("the lock file is created");
     lock.lock().expect("the file can be locked");
     lock
 }
@@ -76,7 +77,7 @@ async fn run_page(page: &str) {
     let slot = Slot::take().expect("a free slot");
     let reader = Reader::new(&slot);
     let lines = commands(page);
-    let (first, rest) = lines.split_first().expect("there are some");
+    let (first, rest) = lines.split_first().expect("the page has commands");
     reader.follow(first).expect("the first command succeeds");
     slot.remember_instances(&reader.names("berth instance list")).expect("the instances are recorded");
     for line in rest {
@@ -105,8 +106,8 @@ struct Reader {
 impl Reader {
     fn new(slot: &Slot) -> Self {
         let dir = slot.dir().join("reader");
-        std::fs::create_dir_all(&dir).expect("the slot has a folder");
-        symlink(root().join("deploy"), dir.join("deploy")).expect("the folder is new");
+        std::fs::create_dir_all(&dir).expect("the directory is created");
+        symlink(root().join("deploy"), dir.join("deploy")).expect("the directory is new");
         Self { dir }
     }
 
@@ -140,29 +141,32 @@ impl Reader {
     fn type_in(&self, line: &str, limit: Option<Duration>) -> (ExitStatus, String) {
         // Capture the output in a file: a pipe would stay open until the last background process exits.
         let screen = self.dir.join("screen");
-        let programs = binary::path("berth").expect("it is built");
-        let programs = programs.parent().expect("it is in a folder").display().to_string();
+        let programs = binary::path("berth").expect("the CLI is built");
+        let programs = programs.parent().expect("the binary has a parent directory").display().to_string();
         let path = std::env::var("PATH").unwrap_or_default();
         let typed = r#"timeout --foreground "$LIMIT" bash -c "$LINE""#;
         let mut terminal = Command::new("script");
         terminal.args(["--quiet", "--return", "--command", typed, "/dev/null"]).current_dir(&self.dir);
         terminal.env("LINE", line).env("LIMIT", limit.map_or(0, |limit| limit.as_secs()).to_string());
         terminal.env("PATH", format!("{programs}:{path}")).env("BERTH_HOME", self.dir.join("home"));
-        terminal.stdin(Stdio::null()).stdout(File::create(&screen).expect("the folder is ours"));
-        let status = terminal.status().expect("there is a terminal");
-        (status, String::from_utf8_lossy(&std::fs::read(&screen).expect("it is there")).into_owned())
+        terminal.stdin(Stdio::null()).stdout(File::create(&screen).expect("the output file is created"));
+        let status = terminal.status().expect("the script command runs");
+        (
+            status,
+            String::from_utf8_lossy(&std::fs::read(&screen).expect("the output file exists")).into_owned(),
+        )
     }
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a folder")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package has a parent directory")
 }
 
 fn demo(slot: &Slot, dir: &Path, what: &str) -> String {
-    let programs = binary::path("berth").expect("it is built");
+    let programs = binary::path("berth").expect("the CLI is built");
     let mut demo = Command::new(root().join("deploy/demo.sh"));
     demo.arg(what).env("BERTH_DEMO_DIR", dir).env("BERTH_DEMO_PORT", slot.port(0).to_string());
-    demo.env("BERTH_BIN_DIR", programs.parent().expect("it is in a folder"));
+    demo.env("BERTH_BIN_DIR", programs.parent().expect("the binary has a parent directory"));
     demo.envs([berth_tests::harness::timing::ELECTION_TIMEOUT]);
     command::output(&mut demo).expect("the demo works")
 }

@@ -24,14 +24,14 @@ impl SmallDisk {
     fn below(dir: &Path, mib: u32) -> Self {
         let (dir, kept) = (dir.to_owned(), dir.with_extension("kept"));
         std::fs::rename(&dir, &kept).expect("move the data");
-        std::fs::create_dir(&dir).expect("make a folder");
+        std::fs::create_dir(&dir).expect("create the mount point");
         run(&format!("mount -t tmpfs -o size={mib}m,mode=700 none {}", dir.display())).expect("mount a disk");
         run(&format!("cp -a {}/. {}", kept.display(), dir.display())).expect("move the data back");
         Self { dir }
     }
 
     fn fill(&self) {
-        let mut ballast = File::create(self.dir.join("ballast")).expect("make a file");
+        let mut ballast = File::create(self.dir.join("ballast")).expect("create the ballast file");
         while ballast.write_all(&[1; 512]).is_ok() {}
     }
 

@@ -26,7 +26,7 @@ const TERMINAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/terminal.py");
 async fn with_task(builder: berth_tests::harness::fleet::Builder) -> (Fleet, String) {
     let fleet = builder.start().await;
     deploy(&fleet, "web", 1).await;
-    let task = fleet.running("web", 1).await.expect("it runs").remove(0);
+    let task = fleet.running("web", 1).await.expect("the task is running").remove(0);
     let id = id_of(task.task_arn()).to_owned();
     (fleet, id)
 }
@@ -35,21 +35,32 @@ async fn with_task(builder: berth_tests::harness::fleet::Builder) -> (Fleet, Str
 async fn equip(fleet: &Fleet, task: &str) -> bool {
     let Some(busybox) = require_busybox() else { return false };
     let busybox = busybox.to_string_lossy().into_owned();
-    fleet.berth(&["cp", &busybox, &format!("{task}:/busybox"), "--force"]).await.expect("a copy");
+    fleet
+        .berth(&["cp", &busybox, &format!("{task}:/busybox"), "--force"])
+        .await
+        .expect("copy BusyBox into the container");
     let links = "/busybox mkdir -p /bin && /busybox --install -s /bin";
     let made = fleet.berth(&["exec", task, "--force", "--", "/busybox", "sh", "-c", links]).await;
-    made.expect("a shell");
+    made.expect("install BusyBox's commands");
     true
 }
 
 /// Returns the command lines of the container's processes, one per line.
 async fn processes(fleet: &Fleet, task: &str) -> String {
-    fleet.berth(&["exec", task, "--force", "--", "/bin/ps", "-o", "args"]).await.expect("a list")
+    fleet
+        .berth(&["exec", task, "--force", "--", "/bin/ps", "-o", "args"])
+        .await
+        .expect("list the container's processes")
 }
 
 fn start(fleet: &Fleet, arguments: &[&str]) -> Child {
-    let mut command = fleet.berth_command(arguments).expect("it is built");
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
+    let mut command = fleet.berth_command(arguments).expect("the CLI is built");
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the CLI starts")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,7 +138,7 @@ async fn keep_sessions(fleet: &Fleet, logging: ecs::ExecuteCommandLogging, group
         }),
         ..Default::default()
     };
-    fleet.api().clusters.update_cluster(request).await.expect("it takes that");
+    fleet.api().clusters.update_cluster(request).await.expect("update the cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,7 +152,10 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
     }
     let say = async |text: &str| {
         let script = format!("echo {text}; echo and {text} >&2; printf {text}-to-the-end");
-        fleet.berth_output(&["exec", "--force", &id, "--", "/bin/sh", "-c", &script]).await.expect("it ran")
+        fleet
+            .berth_output(&["exec", "--force", &id, "--", "/bin/sh", "-c", &script])
+            .await
+            .expect("the CLI runs")
     };
     keep_sessions(&fleet, ecs::ExecuteCommandLogging::Override, Some("/sessions")).await;
     let refused = say("nothing").await;
@@ -149,9 +163,10 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
     assert!(!refused.status.success() && why.contains("log group /sessions"), "{why}");
     let log_group_name = Some("/sessions".to_owned());
     let create = logs::CreateLogGroupRequest { log_group_name, ..Default::default() };
-    fleet.api().logs.create_log_group(create).await.expect("made");
+    fleet.api().logs.create_log_group(create).await.expect("create the log group");
     assert!(say("kept").await.status.success());
-    let terminal = fleet.berth_command(&["exec", "-it", "--force", &id, "--", "/bin/sh"]).expect("built");
+    let terminal =
+        fleet.berth_command(&["exec", "-it", "--force", &id, "--", "/bin/sh"]).expect("the CLI is built");
     at_a_terminal("berth", terminal.as_std()).await;
     let kept = until("both sessions are kept", SOON, async || {
         let kept = transcripts(&fleet, "/sessions").await?;
@@ -169,8 +184,11 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
     // With `DEFAULT` logging, sessions go to the container's own log group. With `NONE`, they are not logged.
     let options =
         [("awslogs-group", "/ecs/own"), ("awslogs-create-group", "true"), ("awslogs-region", "us-east-1")];
-    fleet.register_logged("logged", &[], ecs::LogDriver::Awslogs, &options).await.expect("register");
-    let logged = id_of(&fleet.start_task_on("logged", 0).await.expect("started")).to_owned();
+    fleet
+        .register_logged("logged", &[], ecs::LogDriver::Awslogs, &options)
+        .await
+        .expect("register a task definition");
+    let logged = id_of(&fleet.start_task_on("logged", 0).await.expect("start a task")).to_owned();
     let check = ["exec", "--force", &logged, "--", "/berth-app", "--nobody-knows"];
     keep_sessions(&fleet, ecs::ExecuteCommandLogging::None, None).await;
     until("it runs", SOON, async || {
@@ -186,9 +204,9 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
         let request = logs::DescribeLogStreamsRequest { log_group_name, ..Default::default() };
         anyhow::Ok(fleet.api().logs.describe_log_streams(request).await?.into_inner().log_streams.len())
     };
-    assert_eq!(streams().await.expect("told"), 1, "nothing is kept of a session");
+    assert_eq!(streams().await.expect("list the log streams"), 1, "nothing is kept of a session");
     keep_sessions(&fleet, ecs::ExecuteCommandLogging::Default, None).await;
-    fleet.berth_output(&check).await.expect("it ran");
+    fleet.berth_output(&check).await.expect("the CLI runs");
     until("the session is beside the log", SOON, async || {
         ensure!(streams().await? == 2, "it is not");
         Ok(())
@@ -205,7 +223,7 @@ async fn at_a_terminal(way: &str, program: &std::process::Command) {
         terminal.env(name, value.unwrap_or_default());
     }
     let talk = tokio::task::spawn_blocking(move || command::output(&mut terminal));
-    let said = talk.await.expect("no panic").expect("a talk");
+    let said = talk.await.expect("the thread does not panic").expect("the terminal script succeeds");
     assert!(said.contains("all well"), "{said}");
 }
 
@@ -295,7 +313,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
         // The plugin is a separate process, so signal the whole process group.
         let group = format!("-{}", session.id().unwrap());
         command::output(std::process::Command::new("kill").args(["-INT", "--", &group])).unwrap();
-        tokio::time::timeout(SOON, session.wait()).await.expect("it ends").unwrap();
+        tokio::time::timeout(SOON, session.wait()).await.expect("the AWS CLI exits").unwrap();
     }
     let refused = forward("AWS-RunShellScript", "portNumber=80").output().await.unwrap();
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();

@@ -23,10 +23,10 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
+    let proxy = fleet.start_proxy_beside(0).await.expect("start a proxy");
     let up = ["up", "web", "--quiet"];
     let first = ["--image", "berth-app:1", "--port", "8080", "--env", "REVISION=first"];
-    let url = fleet.berth(&[&up[..], &first].concat()).await.expect("it is up");
+    let url = fleet.berth(&[&up[..], &first].concat()).await.expect("deploy the service");
     let url = url.trim();
     assert!(url.starts_with("http://web-"), "{url}");
     until("it answers", SOON, async || {
@@ -36,9 +36,10 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
     })
     .await;
 
-    let described = fleet.berth(&["service", "describe", "web"]).await.expect("it is there");
+    let described = fleet.berth(&["service", "describe", "web"]).await.expect("describe the service");
     assert!(described.contains(url), "{described}");
-    let again = fleet.berth(&[&up[..], &["--env", "REVISION=second"]].concat()).await.expect("it is up");
+    let again =
+        fleet.berth(&[&up[..], &["--env", "REVISION=second"]].concat()).await.expect("update the service");
     assert_eq!(again.trim(), url);
     until("only the new version answers", LATER, async || {
         let answer = get(&fleet, url)?;
@@ -47,7 +48,7 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
     })
     .await;
 
-    fleet.berth(&["service", "delete", "web", "--force"]).await.expect("deleted");
+    fleet.berth(&["service", "delete", "web", "--force"]).await.expect("delete the service");
     until("nothing of it is left", LATER, async || {
         let left = fleet.berth(&["load-balancer", "list", "--output", "name"]).await?;
         ensure!(left.trim().is_empty(), "{left}");

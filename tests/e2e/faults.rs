@@ -36,8 +36,11 @@ fn ask(fleet: &Fleet, address: &str, question: &str) -> Result<(u16, Value)> {
 /// Calls the fault injection API from a task. Returns the HTTP status, and the response's `Status` or `Error`.
 fn inject(fleet: &Fleet, address: &str, path: &str, body: &Value) -> (u16, String) {
     let question = format!("at=ECS_AGENT_URI&method=POST&path=/fault/v1/{path}&body={body}");
-    let (status, said) = ask(fleet, address, &question).expect("answered");
-    let text = said["Status"].as_str().or_else(|| said["Error"].as_str()).expect("one of both");
+    let (status, said) = ask(fleet, address, &question).expect("the task endpoint responds");
+    let text = said["Status"]
+        .as_str()
+        .or_else(|| said["Error"].as_str())
+        .expect("the response has a Status or an Error");
     (status, text.to_owned())
 }
 
@@ -56,7 +59,7 @@ fn connect(fleet: &Fleet, from: &ecs::Task, address: &str, port: u16) -> Result<
 }
 
 async fn start(fleet: &Fleet, family: &str) -> (ecs::Task, String) {
-    let arn = fleet.start_addressed(family, 0, &[]).await.expect("start");
+    let arn = fleet.start_addressed(family, 0, &[]).await.expect("start a task");
     let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
     until("the application listens", SOON, async || connect(fleet, &task, "127.0.0.1", 8080)).await;
     (task, address)
@@ -64,8 +67,8 @@ async fn start(fleet: &Fleet, family: &str) -> (ecs::Task, String) {
 
 /// Starts a task with fault injection enabled and a task without it. Returns both with their addresses.
 async fn two_tasks(fleet: &Fleet) -> [(ecs::Task, String); 2] {
-    fleet.register_faulty("faulty", ecs::NetworkMode::Awsvpc).await.expect("register");
-    fleet.register_addressed("plain", &[]).await.expect("register");
+    fleet.register_faulty("faulty", ecs::NetworkMode::Awsvpc).await.expect("register a task definition");
+    fleet.register_addressed("plain", &[]).await.expect("register a task definition");
     [start(fleet, "faulty").await, start(fleet, "plain").await]
 }
 
@@ -88,10 +91,10 @@ async fn a_task_cuts_itself_off_from_a_port_until_it_says_otherwise() {
     let missing = said(400, "required parameter Protocol is missing");
     assert_eq!(inject(&fleet, &address, "network-blackhole-port/start", &json!({ "Port": 1 })), missing);
 
-    connect(&fleet, &faulty, &other, 8081).expect("nothing is in the way");
+    connect(&fleet, &faulty, &other, 8081).expect("the port is reachable");
     assert_eq!(inject(&fleet, &address, "network-blackhole-port/start", &hole(8081)), said(200, "running"));
-    connect(&fleet, &faulty, &other, 8081).expect_err("the port is a hole");
-    connect(&fleet, &faulty, &other, 8080).expect("the others are none");
+    connect(&fleet, &faulty, &other, 8081).expect_err("the port is blackholed");
+    connect(&fleet, &faulty, &other, 8080).expect("other ports stay reachable");
 
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
@@ -110,7 +113,7 @@ async fn a_task_cuts_itself_off_from_a_port_until_it_says_otherwise() {
         inject(&fleet, &address, "network-blackhole-port/status", &hole(8081)),
         said(200, "not-running")
     );
-    connect(&fleet, &faulty, &other, 8081).expect("nothing is in the way again");
+    connect(&fleet, &faulty, &other, 8081).expect("the port is reachable again");
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -179,7 +182,7 @@ async fn packets_are_late_or_lost_on_the_way_to_whom_a_task_names() {
     assert!(took(&other).unwrap() < delay);
 
     assert_eq!(inject(&fleet, &address, "network-packet-loss/start", &loss), said(200, "running"));
-    took(&other).expect_err("everything is lost");
+    took(&other).expect_err("all packets are lost");
     assert!(took(&spared).unwrap() < delay);
     assert_eq!(inject(&fleet, &address, "network-packet-loss/stop", &nothing), said(200, "stopped"));
     assert!(took(&other).unwrap() < delay);

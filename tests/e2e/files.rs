@@ -20,8 +20,13 @@ async fn run(fleet: &Fleet, containers: Vec<ecs::ContainerDefinition>) -> String
         container_definitions: containers,
         ..Default::default()
     };
-    fleet.api().task_definitions.register_task_definition(request).await.expect("registered");
-    let arn = fleet.start_task_on("files", 0).await.expect("started");
+    fleet
+        .api()
+        .task_definitions
+        .register_task_definition(request)
+        .await
+        .expect("register the task definition");
+    let arn = fleet.start_task_on("files", 0).await.expect("start the task");
     until("the task runs", SOON, async || {
         let task = fleet.api().task(&arn).await?;
         let reasons: Vec<_> = task.containers.iter().map(ecs::Container::reason).collect();
@@ -53,7 +58,7 @@ fn id_of(fleet: &Fleet, name: &str) -> String {
     };
     let found = fleet
         .containers(0)
-        .expect("the engine answers")
+        .expect("Docker lists the containers")
         .into_iter()
         .find(|container| wanted(&container.labels));
     found.unwrap_or_else(|| panic!("{name} runs")).id

@@ -71,13 +71,13 @@ impl Format {
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ]);
         let printed = output(&mut command).expect("the queries succeed");
-        self.check_json("aws.json", &serde_json::from_str(&printed).expect("it prints JSON"));
+        self.check_json("aws.json", &serde_json::from_str(&printed).expect("the script prints JSON"));
     }
 
     /// Reruns `test` with its clock, and those of its child processes, set back to the time of the recording, because
     /// metrics and certificates expire.
     pub(crate) fn rerun_after_the_recording(&self, test: &str) {
-        let recorded_at: i64 = self.text("recorded-at").trim().parse().expect("a Unix time");
+        let recorded_at: i64 = self.text("recorded-at").trim().parse().expect("the fixture is a Unix time");
         let mut command = Command::new("faketime");
         command.args(["-m", "--exclude-monotonic", &format!("@{}", recorded_at + 60)]);
         command.arg(std::env::current_exe().expect("the test binary exists"));
@@ -87,14 +87,15 @@ impl Format {
 
     fn check_json(&self, name: &str, now: &Value) {
         let then: Value = serde_json::from_str(&self.text(name)).expect("the fixture is JSON");
-        lacks_nothing(name, &then, now).expect("nothing is lost");
+        lacks_nothing(name, &then, now).expect("the output contains every recorded field");
     }
 
     /// Checks that the binaries still have every recorded flag and environment variable.
     pub(crate) fn check_flags(&self, programs: &[&str]) {
         for program in programs {
-            let help = Command::new(binary::path(program).expect("it is built")).arg("--help").output();
-            let now = words(&String::from_utf8_lossy(&help.expect("it runs").stdout));
+            let help =
+                Command::new(binary::path(program).expect("the binary is built")).arg("--help").output();
+            let now = words(&String::from_utf8_lossy(&help.expect("the binary runs").stdout));
             let then = words(&self.text(&format!("{program}.help")));
             let gone: Vec<_> = then.difference(&now).collect();
             assert!(then.len() > 20 && gone.is_empty(), "{program} no longer has {gone:?}");
@@ -103,7 +104,8 @@ impl Format {
 
     /// Checks that the schema still has every recorded field number: old clients send them, and they are on disk.
     pub(crate) fn check_field_numbers(&self) {
-        let lock = std::fs::read_to_string(root().join("tests/tidy/proto.lock")).expect("it is checked in");
+        let lock =
+            std::fs::read_to_string(root().join("tests/tidy/proto.lock")).expect("proto.lock is checked in");
         let now: BTreeSet<&str> = lock.lines().collect();
         let then = self.text("proto.lock");
         let gone: Vec<_> = then.lines().filter(|line| !now.contains(line)).collect();

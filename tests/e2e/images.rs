@@ -126,11 +126,12 @@ async fn a_service_outlives_its_registry() {
 /// Builds a unique image and pushes it under `name`, so that only the registry has it under that name.
 fn push_new(registry: &Registry, name: &str) {
     let engine = Engine::local();
-    let container = engine.docker(&["create", "berth-app:1"]).expect("the image is there");
+    let container = engine.docker(&["create", "berth-app:1"]).expect("the base image exists");
     let change = format!("ENV TASK_MADE={}", Entropy::system().u128());
-    let made = engine.docker(&["commit", "--change", &change, container.trim()]).expect("it is made");
-    engine.docker(&["rm", container.trim()]).expect("it goes");
-    registry.push(&engine, made.trim(), name).expect("the registry takes it");
+    let made =
+        engine.docker(&["commit", "--change", &change, container.trim()]).expect("commit the container");
+    engine.docker(&["rm", container.trim()]).expect("remove the container");
+    registry.push(&engine, made.trim(), name).expect("push the image");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,7 +243,12 @@ async fn register_private(fleet: &Fleet, family: &str, image: &str, secret: Opti
         }],
         ..Default::default()
     };
-    fleet.api().task_definitions.register_task_definition(request).await.expect("registered");
+    fleet
+        .api()
+        .task_definitions
+        .register_task_definition(request)
+        .await
+        .expect("register the task definition");
 }
 
 /// Returns the digests of the images that these tasks run.

@@ -59,7 +59,7 @@ impl Ids {
         let tag = hmac::sign(&self.0, format!("{kind}/{subject}").as_bytes());
         let mut code = String::with_capacity(CODE_DIGITS);
         for byte in &tag.as_ref()[..CODE_DIGITS / 2] {
-            write!(code, "{byte:02x}").expect("a string takes everything");
+            write!(code, "{byte:02x}").expect("writing to a String cannot fail");
         }
         code
     }

@@ -211,7 +211,7 @@ fn opening(hook: &str, site: &Site) -> String {
 }
 
 fn line(rules: &mut String, rule: std::fmt::Arguments<'_>) {
-    writeln!(rules, "\t\t{rule}").expect("a string takes everything");
+    writeln!(rules, "\t\t{rule}").expect("writing to a String cannot fail");
 }
 
 /// Returns a `tc` script that gives each interface two bands. Packets that no rule selects use the first, and the

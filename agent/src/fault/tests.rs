@@ -15,7 +15,7 @@ fn site(task: &str) -> Site {
 }
 
 async fn ask(kind: &str, step: &str, body: &str) -> Result<&'static str, Refusal> {
-    let order = parse(kind, step, body.as_bytes()).expect("an order");
+    let order = parse(kind, step, body.as_bytes()).expect("the fault request is valid");
     carry_out(site("aa"), order).await
 }
 
@@ -25,7 +25,7 @@ async fn connects(from: [u8; 4], to: [u8; 4], port: u16) -> bool {
     socket.bind(SocketAddr::from((from, 0))).unwrap();
     match timeout(SOON, socket.connect(SocketAddr::from((to, port)))).await {
         Ok(connected) => {
-            connected.expect("nobody is told of a hole");
+            connected.expect("a blackhole drops packets instead of rejecting the connection");
             true
         }
         Err(_) => false,
@@ -43,7 +43,7 @@ async fn in_a_network<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 
         work().await;
         Ok(())
     };
-    Namespace::New.run(work).await.expect("a network");
+    Namespace::New.run(work).await.expect("the network namespace can be set up");
 }
 
 #[tokio::test]

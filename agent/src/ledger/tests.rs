@@ -24,7 +24,7 @@ fn delta(from: u64, to: u64, added: &[&str], removed: &[&str]) -> wire::Manifest
 
 async fn open(store: impl Store) -> (Ledger, Remembered) {
     let entropy = Entropy::seeded(7);
-    Ledger::open(Box::new(store), Arc::new(Interner::default()), &entropy).await.expect("opens")
+    Ledger::open(Box::new(store), Arc::new(Interner::default()), &entropy).await.expect("the ledger opens")
 }
 
 fn ids(ledger: &Ledger) -> BTreeSet<String> {

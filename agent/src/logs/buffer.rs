@@ -260,11 +260,11 @@ mod tests {
         for order in 1..=8 {
             dropped += buffer.push(event(order * 10)).await;
         }
-        let batch = buffer.batch().await.expect("there is something");
+        let batch = buffer.batch().await.expect("the buffer has events");
         assert_eq!((dropped, orders(&batch)), (3, vec![39, 40, 50, 60, 70, 80]));
         assert!(batch[0].message.contains("3 log events were dropped"));
         buffer.push(event(90)).await;
-        assert_eq!(orders(&buffer.batch().await.expect("there is something")), [90], "it is told once");
+        assert_eq!(orders(&buffer.batch().await.expect("the buffer has an event")), [90], "it is told once");
         assert_eq!(budget.held.load(Ordering::Relaxed), 0);
     }
 
@@ -329,7 +329,7 @@ mod tests {
         buffer.push(event(1)).await;
         buffer.close();
         let before = tokio::time::Instant::now();
-        assert_eq!(orders(&buffer.batch().await.expect("the last")), [1]);
+        assert_eq!(orders(&buffer.batch().await.expect("the buffer returns its last batch")), [1]);
         assert!(before.elapsed().is_zero());
         assert_eq!(buffer.batch().await, None);
     }

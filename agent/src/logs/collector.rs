@@ -75,7 +75,7 @@ fn pause(status: &Status) -> Option<Duration> {
 
 impl Collector {
     pub(super) fn new(target: &Target, host: Host, clock: Clock, metrics: Arc<Metrics>) -> Self {
-        let web = Web::new(None).expect("only an authority that is added can be refused");
+        let web = Web::new(None).expect("the client can only fail to build with a custom CA");
         Self {
             client: LogsServiceClient::new(web.channel(&target.url.0)),
             headers: target.headers.clone(),

@@ -141,9 +141,9 @@ mod tests {
     }
 
     fn options(pairs: &[(&str, &str)]) -> Options {
-        let encoded = serde_json::to_string(&text(pairs)).expect("a map of texts");
+        let encoded = serde_json::to_string(&text(pairs)).expect("a map of strings serialises to JSON");
         let labels = [(label::LOG, encoded.as_str()), (label::TASK, "t1"), (label::CONTAINER_NAME, "web")];
-        Options::of_labels(&text(&labels), "d0c").expect("all is there")
+        Options::of_labels(&text(&labels), "d0c").expect("all required labels are set")
     }
 
     #[test]

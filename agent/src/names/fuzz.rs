@@ -50,13 +50,13 @@ pub fn question(bytes: &[u8], chance: u64) -> bool {
     let hosted = from_hosted_zones(bytes, (&table, std::net::Ipv4Addr::LOCALHOST), chance, None);
     match hosted.unwrap_or_else(|| answer(bytes, (&table, true), chance, None)) {
         Reply::Said(said) => {
-            let read = Message::from_octets(said.as_slice()).expect("an answer can be read");
+            let read = Message::from_octets(said.as_slice()).expect("the response can be parsed");
             assert_eq!(Some(&said[..2]), bytes.get(..2), "it has the number of its question");
             assert!(read.header().qr() && said.len() <= 1_232, "{} bytes", said.len());
             true
         }
         Reply::Alias { name, ttl_s } => {
-            let next = follow(bytes, &name).expect("an alias leads on");
+            let next = follow(bytes, &name).expect("the query for the alias target can be built");
             let said = joined(bytes, (&name, ttl_s), Some(&next));
             assert!(Message::from_octets(flattened(bytes, Some(&said))).is_ok());
             assert!(Message::from_octets(said).is_ok());

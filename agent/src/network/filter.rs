@@ -140,7 +140,7 @@ impl Filter {
     /// Returns the `nft` script that replaces the whole table with this filter.
     pub(super) fn script(&self) -> String {
         let mut text = format!("table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n");
-        self.write(&mut text).expect("a string takes everything");
+        self.write(&mut text).expect("writing to a string cannot fail");
         text.push_str("}\n");
         text
     }

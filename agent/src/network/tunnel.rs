@@ -146,7 +146,7 @@ impl Tunnels {
         for end in &self.ends {
             let (public_key, host, block) = (end.public_key, end.host, end.allowed());
             write!(text, "[Peer]\nPublicKey = {public_key}\nEndpoint = {host}\nAllowedIPs = {block}\n")
-                .expect("a string takes everything");
+                .expect("writing to a string cannot fail");
         }
         text
     }

@@ -47,7 +47,7 @@ fn launch(task: &Task, at: usize) -> runtime::Launch {
         taken_ports: &taken_ports,
         files: None,
     };
-    hooks::launch(task, at, surroundings).expect("it has that container")
+    hooks::launch(task, at, surroundings).expect("the task has a container at this index")
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn volumes_of_the_host_are_bound_and_others_live_as_long_as_the_task() {
 }
 
 fn volumes_of(task: &Task) -> Vec<crate::runtime::Volume> {
-    hooks::volumes::of_task(task, "instance", &FileSystems::new()).expect("all can be made")
+    hooks::volumes::of_task(task, "instance", &FileSystems::new()).expect("all volumes are valid")
 }
 
 #[test]
@@ -218,13 +218,13 @@ fn a_report_is_made_once_for_each_change() {
     task.created(0, "id".to_owned());
     assert_eq!(task.next(3).begin, [(0, Action::Start)]);
     task.started(0, Vec::new(), 4);
-    let report = task.take_report().expect("it runs");
+    let report = task.take_report().expect("the start produces a report");
     assert_eq!((report.version, report.last_status.as_str()), (1, "RUNNING"));
     assert_eq!(report.containers[0].image_digest, "sha256:1");
     assert_eq!(task.take_report(), None);
     task.exited(0, &Exit::with_code(0, 5));
     let _ = task.next(5);
-    let report = task.take_report().expect("it ended");
+    let report = task.take_report().expect("the exit produces a report");
     assert_eq!((report.version, report.last_status.as_str()), (2, "STOPPED"));
     assert_eq!(report.execution_stopped_at.as_ref().map(unix_ms), Some(5));
 }

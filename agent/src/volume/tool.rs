@@ -79,7 +79,7 @@ fn export(root: &Path, tree: Option<volume_archive::Digest>, mut output: impl Wr
         tar.args(["--absolute-names", &format!("--transform=s/.*/{SINGLE_FILE}/")]).arg(root);
     }
     let mut tar = tar.stdout(Stdio::piped()).spawn().map_err(no_tar)?;
-    let archive = volume_archive::copy(tar.stdout.take().expect("it is piped"), &mut output);
+    let archive = volume_archive::copy(tar.stdout.take().expect("stdout is piped"), &mut output);
     let status = tar.wait()?;
     // `tar` exits with 1 if files changed while it read them, which is expected in a live backup.
     if !status.success() && (tree.is_some() || status.code() != Some(1)) {
@@ -95,7 +95,7 @@ fn stage(root: &Path, input: impl Read) -> io::Result<Trailer> {
     let mut tar =
         tar(&["--extract", "--same-owner", "--same-permissions", "--ignore-zeros", "--warning=no-timestamp"]);
     let mut tar = tar.arg("--directory").arg(&staging).stdin(Stdio::piped()).spawn().map_err(no_tar)?;
-    let trailer = volume_archive::verify(input, tar.stdin.take().expect("it is piped"));
+    let trailer = volume_archive::verify(input, tar.stdin.take().expect("stdin is piped"));
     let (status, trailer) = (tar.wait()?, trailer?);
     if !status.success() {
         return Err(io::Error::other(format!("tar failed with {status}")));

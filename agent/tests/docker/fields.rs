@@ -53,7 +53,7 @@ async fn a_task_may_have_more_cores_than_the_host_when_its_instance_offers_them(
     // The file that holds the CPU quota depends on the cgroup version.
     let script = "cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us";
     let mut wanted = task(vec![shell("app", script)]);
-    wanted.task_definition.as_mut().expect("it has one").cpu = some("65536");
+    wanted.task_definition.as_mut().expect("the task has a definition").cpu = some("65536");
     let id = host.want(wanted).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.stopped_reason, "Essential container in task exited");
@@ -181,9 +181,9 @@ async fn log_drivers_are_the_engines_with_their_options() {
             ..Default::default()
         })
     };
-    let listener = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
-    listener.set_read_timeout(Some(std::time::Duration::from_secs(20))).expect("it can wait");
-    let address = format!("udp://{}", listener.local_addr().expect("it is bound"));
+    let listener = std::net::UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
+    listener.set_read_timeout(Some(std::time::Duration::from_secs(20))).expect("the timeout is not zero");
+    let address = format!("udp://{}", listener.local_addr().expect("the socket is bound"));
     let mut app = shell("app", "echo over the wire");
     app.log_configuration =
         log(ecs::LogDriver::Syslog, &[("syslog-address", &address), ("tag", "berth-test")]);
@@ -196,7 +196,7 @@ async fn log_drivers_are_the_engines_with_their_options() {
     let length = loop {
         match listener.recv(&mut packet) {
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            received => break received.expect("the engine sends it"),
+            received => break received.expect("Docker sends the syslog message"),
         }
     };
     let seen = String::from_utf8_lossy(&packet[..length]);

@@ -87,7 +87,7 @@ impl Host {
     pub(crate) async fn over(docker_host: String, store: Shared) -> Self {
         let (clock, entropy) = (Clock::system(), Entropy::system());
         let opened = Ledger::open(Box::new(store.clone()), Arc::new(Interner::default()), &entropy).await;
-        let (ledger, remembered) = opened.expect("memory opens");
+        let (ledger, remembered) = opened.expect("the in-memory ledger opens");
         let ledger = Arc::new(ledger);
         let runtime = Arc::new(Docker::new(docker_host.clone(), ledger.instance_id(), clock.clone()));
         let behavior = PullBehavior::Default;
@@ -118,8 +118,11 @@ impl Host {
             capacity: Capacity { cpu_units: 1 << 20, memory_mib: 1 << 20, ..Default::default() },
             stop_timeout: Duration::from_secs(30),
             log_spool_bytes: 16 << 20,
-            file_systems: [("fs-1".to_owned(), "127.0.0.1:/srv,soft,retrans=0".parse().expect("it is one"))]
-                .into(),
+            file_systems: [(
+                "fs-1".to_owned(),
+                "127.0.0.1:/srv,soft,retrans=0".parse().expect("the NFS location is valid"),
+            )]
+            .into(),
             launch_concurrency: 16,
             admission_timeout: Duration::from_secs(60),
             resync_period: Some(Duration::from_secs(5)),
@@ -134,7 +137,7 @@ impl Host {
 
     /// Stops the agent's engine, calls `between`, and starts a new engine on the same ledger and containers.
     pub(crate) async fn restart(self, between: impl FnOnce()) -> Self {
-        self.shutdown.drain(PATIENCE).await.expect("ends");
+        self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
         between();
         Self::over(self.docker_host.clone(), self.store.clone()).await
     }
@@ -147,15 +150,18 @@ impl Host {
     }
 
     pub(crate) async fn want_stopped(&mut self, id: &str) {
-        self.tasks.get_mut(id).expect("it is wanted").set_desired_status(wire::DesiredTaskStatus::Stopped);
+        self.tasks
+            .get_mut(id)
+            .expect("the task is in the manifest")
+            .set_desired_status(wire::DesiredTaskStatus::Stopped);
         self.send().await;
     }
 
     async fn send(&mut self) {
         let generation = self.ledger.manifest().generation + 1;
         let manifest = wire::Manifest { generation, tasks: self.tasks.values().cloned().collect() };
-        let verdict = self.ledger.accept(manifest).await.expect("memory keeps it");
-        self.engine.follow(verdict.set.expect("it is newer")).await;
+        let verdict = self.ledger.accept(manifest).await.expect("the in-memory ledger stores the manifest");
+        self.engine.follow(verdict.set.expect("the manifest has a newer generation")).await;
     }
 
     pub(crate) async fn until(
@@ -189,17 +195,22 @@ impl Host {
     pub(crate) async fn until_polite(&self, container: &wire::ContainerReport) {
         let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut said = self.runtime.logs(&container.runtime_id, options);
-        let first = tokio::time::timeout(PATIENCE, said.next()).await.expect("it listens to signals");
-        assert_eq!(first.expect("it runs").expect("it has a log").bytes.as_ref(), b"polite\n");
+        let first = tokio::time::timeout(PATIENCE, said.next())
+            .await
+            .expect("the container installs its signal handler before the deadline");
+        assert_eq!(
+            first.expect("the container prints a line").expect("the log is readable").bytes.as_ref(),
+            b"polite\n"
+        );
     }
 
     /// Returns the output of `docker inspect` for a container, formatted with `template`.
     pub(crate) fn inspect(&self, runtime_id: &str, template: &str) -> String {
-        run(&self.docker_host, &["inspect", "-f", template, runtime_id]).expect("it is there")
+        run(&self.docker_host, &["inspect", "-f", template, runtime_id]).expect("the container exists")
     }
 
     pub(crate) fn logs(&self, runtime_id: &str) -> String {
-        run(&self.docker_host, &["logs", runtime_id]).expect("it is there")
+        run(&self.docker_host, &["logs", runtime_id]).expect("the container exists")
     }
 }
 

@@ -54,16 +54,16 @@ pub(crate) fn make_image(host: &str) -> bool {
     if run(host, &["image", "inspect", IMAGE]).is_some() {
         return true;
     }
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("a temporary directory can be created");
     let bin = dir.path().join("bin");
-    std::fs::create_dir_all(&bin).expect("a directory");
-    std::fs::create_dir_all(dir.path().join("tmp")).expect("a directory");
+    std::fs::create_dir_all(&bin).expect("the temporary directory is writable");
+    std::fs::create_dir_all(dir.path().join("tmp")).expect("the temporary directory is writable");
     let Some(busybox) = busybox() else { return false };
-    std::fs::copy(busybox, bin.join("busybox")).expect("busybox is there");
+    std::fs::copy(busybox, bin.join("busybox")).expect("the busybox binary exists");
     for applet in
         ["sh", "sleep", "echo", "env", "id", "pwd", "httpd", "tail", "test", "true", "false", "wget", "cat"]
     {
-        std::os::unix::fs::symlink("busybox", bin.join(applet)).expect("a link");
+        std::os::unix::fs::symlink("busybox", bin.join(applet)).expect("the symlink can be created");
     }
     let tar = dir.path().join("image.tar");
     let packed =

@@ -86,7 +86,7 @@ async fn a_container_that_somebody_removes_was_killed() {
     let Some(mut host) = Host::start("a_container_that_somebody_removes_was_killed").await else { return };
     let id = host.want(task(vec![shell("app", "sleep 600")])).await;
     let running = host.until_status(&id, "RUNNING").await;
-    run(&host.docker_host, &["rm", "-f", &running.containers[0].runtime_id]).expect("it is there");
+    run(&host.docker_host, &["rm", "-f", &running.containers[0].runtime_id]).expect("the container exists");
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.stopped_reason, "Essential container in task exited");
     assert_eq!(stopped.containers[0].exit_code, Some(137));
@@ -113,15 +113,15 @@ async fn a_volume_of_the_task_is_shared_and_removed_with_it() {
     }];
     let mut wanted = task(vec![reader, writer]);
     let volume = ecs::Volume { name: Some("shared".to_owned()), ..Default::default() };
-    wanted.task_definition.as_mut().expect("it has one").volumes = vec![volume];
+    wanted.task_definition.as_mut().expect("the task has a definition").volumes = vec![volume];
     let id = host.want(wanted).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(host.logs(&stopped.containers[0].runtime_id), "written");
     for container in &stopped.containers {
-        host.runtime.remove(&container.runtime_id).await.expect("it is dead");
+        host.runtime.remove(&container.runtime_id).await.expect("the exited container can be removed");
     }
-    for (volume, _) in host.runtime.task_volumes().await.expect("Docker answers") {
-        host.runtime.remove_volume(&volume).await.expect("nobody uses it");
+    for (volume, _) in host.runtime.task_volumes().await.expect("Docker responds") {
+        host.runtime.remove_volume(&volume).await.expect("the unused volume can be removed");
     }
     let filter = format!("label={}={id}", label::TASK);
     assert_eq!(run(&host.docker_host, &["volume", "ls", "-q", "--filter", &filter]).as_deref(), Some(""));
@@ -153,7 +153,7 @@ async fn containers_stop_in_the_reverse_of_the_order_in_which_they_started() {
     let middle = member("middle", vec![after("back")]);
     let mut wanted = task(vec![front, middle, member("back", Vec::new())]);
     let volume = ecs::Volume { name: Some("order".to_owned()), ..Default::default() };
-    wanted.task_definition.as_mut().expect("it has one").volumes = vec![volume];
+    wanted.task_definition.as_mut().expect("the task has a definition").volumes = vec![volume];
     let id = host.want(wanted).await;
     for container in host.until_status(&id, "RUNNING").await.containers {
         host.until_polite(&container).await;
@@ -162,6 +162,10 @@ async fn containers_stop_in_the_reverse_of_the_order_in_which_they_started() {
     let stopped = host.until_status(&id, "STOPPED").await;
     let codes: Vec<_> = stopped.containers.iter().map(|container| container.exit_code).collect();
     assert_eq!(codes, [Some(0); 3], "every one of them heard SIGTERM");
-    let last = stopped.containers.iter().find(|container| container.name == "back").expect("it is one");
+    let last = stopped
+        .containers
+        .iter()
+        .find(|container| container.name == "back")
+        .expect("the task has a container named back");
     assert_eq!(host.logs(&last.runtime_id), "polite\nfront\nmiddle\nback");
 }

@@ -16,8 +16,11 @@ async fn fetch(port: i32) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let fetch = async {
         loop {
-            let connected =
-                tokio::net::TcpStream::connect(("127.0.0.1", u16::try_from(port).expect("a port"))).await;
+            let connected = tokio::net::TcpStream::connect((
+                "127.0.0.1",
+                u16::try_from(port).expect("the port fits in 16 bits"),
+            ))
+            .await;
             if let Ok(mut stream) = connected {
                 let mut text = String::new();
                 let sent = stream.write_all(b"GET /index.html HTTP/1.0\r\n\r\n").await;
@@ -28,7 +31,9 @@ async fn fetch(port: i32) -> String {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), fetch).await.expect("it answers")
+    tokio::time::timeout(Duration::from_secs(20), fetch)
+        .await
+        .expect("the server responds before the deadline")
 }
 
 #[tokio::test]
@@ -63,8 +68,12 @@ async fn a_range_of_ports_leads_to_that_of_the_container_and_is_nobody_elses() {
         let [binding] = &running.containers[0].network_bindings[..] else { panic!("{running:?}") };
         assert_eq!((binding.bind_ip(), binding.container_port_range()), ("0.0.0.0", "8080-8083"));
         assert_eq!((binding.container_port, binding.host_port), (None, None));
-        let (first, last) = binding.host_port_range().split_once('-').expect("it is a range");
-        let (first, last) = (first.parse::<i32>().expect("a port"), last.parse::<i32>().expect("a port"));
+        let (first, last) =
+            binding.host_port_range().split_once('-').expect("the range has the form FIRST-LAST");
+        let (first, last) = (
+            first.parse::<i32>().expect("the first port is a number"),
+            last.parse::<i32>().expect("the last port is a number"),
+        );
         assert_eq!(last - first, 3);
         assert!(fetch(first).await.contains("served"));
         assert!(fetch(last).await.contains("served"));
@@ -94,7 +103,7 @@ async fn host_and_none_mode_are_what_they_say() {
     let Some(mut host) = Host::start("host_and_none_mode_are_what_they_say").await else { return };
     for (mode, name) in [(ecs::NetworkMode::Host, "host"), (ecs::NetworkMode::None, "none")] {
         let mut wanted = task(vec![shell("app", "sleep 600")]);
-        let definition = wanted.task_definition.as_mut().expect("it has one");
+        let definition = wanted.task_definition.as_mut().expect("the task has a definition");
         definition.set_network_mode(mode);
         if mode == ecs::NetworkMode::Host {
             definition.container_definitions[0].port_mappings = vec![mapping(18_080, None)];

@@ -28,39 +28,51 @@ fn runtime(folder: &Path, arguments: &[&str]) -> Command {
 
 fn create(folder: &Path, environment: &str) -> Command {
     let specification = format!(r#"{{"process": {{"env": ["{environment}"]}}}}"#);
-    std::fs::write(folder.join("config.json"), specification).expect("written");
-    std::fs::write(folder.join("runsc"), RUNSC).expect("written");
+    std::fs::write(folder.join("config.json"), specification).expect("config.json can be written");
+    std::fs::write(folder.join("runsc"), RUNSC).expect("the fake runsc can be written");
     std::fs::set_permissions(folder.join("runsc"), std::fs::Permissions::from_mode(0o755))
-        .expect("made a program");
+        .expect("the fake runsc can be made executable");
     runtime(folder, &["create", "--pid-file", &folder.join("pid").display().to_string(), "c1"])
 }
 
 /// Waits for the process in the PID file, which Docker treats as the container, and returns its exit code.
 fn end(folder: &Path) -> Option<i32> {
-    let pid = std::fs::read_to_string(folder.join("pid")).expect("a process").parse().expect("a number");
-    let ended = waitpid(Pid::from_raw(pid), WaitOptions::empty()).expect("it is ours").expect("it ended");
+    let pid = std::fs::read_to_string(folder.join("pid"))
+        .expect("the PID file exists")
+        .parse()
+        .expect("the PID file contains a number");
+    let ended = waitpid(Pid::from_raw(pid), WaitOptions::empty())
+        .expect("the process is a child of this test")
+        .expect("the process has exited");
     ended.1.exit_status()
 }
 
 #[test]
 fn a_container_in_the_sandbox_of_another_lives_as_long_as_its_process() {
     // Become a subreaper, like the containerd shim, so that the orphaned supervisor becomes a child of this process.
-    set_child_subreaper(Some(rustix::process::getpid())).expect("adopts");
-    let folder = tempfile::tempdir().expect("a folder");
+    set_child_subreaper(Some(rustix::process::getpid())).expect("this process can become a subreaper");
+    let folder = tempfile::tempdir().expect("a temporary directory can be created");
     let folder = folder.path();
-    let mut made = create(folder, "BERTH_SANDBOX=c0").stdout(Stdio::piped()).spawn().expect("runs");
-    let mut output = made.stdout.take().expect("piped");
-    assert!(made.wait().expect("ended").success());
-    assert!(runtime(folder, &["start", "c1"]).status().expect("ended").success());
+    let mut made =
+        create(folder, "BERTH_SANDBOX=c0").stdout(Stdio::piped()).spawn().expect("the create command starts");
+    let mut output = made.stdout.take().expect("stdout is piped");
+    assert!(made.wait().expect("the create command exits").success());
+    assert!(runtime(folder, &["start", "c1"]).status().expect("the start command runs").success());
     assert_eq!(end(folder), Some(7));
     let mut said = String::new();
-    output.read_to_string(&mut said).expect("read");
+    output.read_to_string(&mut said).expect("the output is readable");
     assert_eq!(said, "hello\n", "its streams are those with which it was created");
-    let asked = std::fs::read_to_string(folder.join("asked")).expect("asked");
+    let asked = std::fs::read_to_string(folder.join("asked")).expect("the fake runsc recorded its calls");
     assert!(!asked.contains("--pid-file"), "that of the sandbox is not the container's: {asked}");
 
     // The supervisor of a container that was never started exits when the container is deleted.
-    assert!(create(folder, "BERTH_SANDBOX=c0").stdout(Stdio::null()).status().expect("ended").success());
-    assert!(runtime(folder, &["delete", "c1"]).status().expect("ended").success());
+    assert!(
+        create(folder, "BERTH_SANDBOX=c0")
+            .stdout(Stdio::null())
+            .status()
+            .expect("the create command runs")
+            .success()
+    );
+    assert!(runtime(folder, &["delete", "c1"]).status().expect("the delete command runs").success());
     assert_eq!(end(folder), Some(137));
 }

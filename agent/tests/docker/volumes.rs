@@ -14,7 +14,7 @@ fn mounted(script: &str, volume: ecs::Volume) -> berth_proto::agent::v1::Manifes
         read_only: None,
     }];
     let mut wanted = task(vec![app]);
-    wanted.task_definition.as_mut().expect("it has one").volumes = vec![volume];
+    wanted.task_definition.as_mut().expect("the task has a definition").volumes = vec![volume];
     wanted
 }
 
@@ -46,7 +46,7 @@ async fn a_shared_volume_is_made_once_and_stays() {
 
     let writer = host.want(mounted("echo kept > /data/file", volume(true))).await;
     host.until_status(&writer, "STOPPED").await;
-    assert_eq!(host.runtime.task_volumes().await.expect("Docker answers").len(), 0, "it is of no task");
+    assert_eq!(host.runtime.task_volumes().await.expect("Docker responds").len(), 0, "it is of no task");
     let reader = host.want(mounted("cat /data/file", volume(false))).await;
     let stopped = host.until_status(&reader, "STOPPED").await;
     assert_eq!(host.logs(&stopped.containers[0].runtime_id), "kept");
@@ -54,7 +54,7 @@ async fn a_shared_volume_is_made_once_and_stays() {
     assert_eq!(labels.as_deref(), Some(r#"{"owner":"test"}"#));
     for id in [missing, writer, reader] {
         let of_task = format!("label={}={id}", label::TASK);
-        let found = run(&host.docker_host, &["ps", "-aq", "--filter", &of_task]).expect("Docker answers");
+        let found = run(&host.docker_host, &["ps", "-aq", "--filter", &of_task]).expect("Docker responds");
         if !found.is_empty() {
             run(&host.docker_host, &["rm", "-f", &found]);
         }
@@ -108,7 +108,7 @@ async fn a_file_system_is_mounted_over_nfs() {
     let reason = &refused.containers[0].reason;
     assert!(reason.starts_with("CannotStartContainerError") && reason.contains("mount"), "{reason}");
     let filter = format!("label={}={known}", label::TASK);
-    let name = run(&host.docker_host, &["volume", "ls", "-q", "--filter", &filter]).expect("Docker answers");
+    let name = run(&host.docker_host, &["volume", "ls", "-q", "--filter", &filter]).expect("Docker responds");
     let told = run(&host.docker_host, &["volume", "inspect", "-f", "{{json .Options}}", &name]).unwrap();
     for part in [r#""type":"nfs""#, r#""device":":/srv/app""#, "addr=127.0.0.1,nfsvers=4.1", "soft,retrans=0"]
     {

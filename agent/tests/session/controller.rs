@@ -101,14 +101,19 @@ impl Controller {
 
     /// Accepts the next session and sends it a welcome.
     pub(crate) async fn welcome(&self) -> (Peer, wire::Hello) {
-        let mut waiting = self.sessions.lock().await.recv().await.expect("the service is there");
-        let Some(wire::agent_message::Message::Hello(hello)) =
-            waiting.inbound.message().await.expect("it says something").and_then(|first| first.message)
+        let mut waiting =
+            self.sessions.lock().await.recv().await.expect("the controller's server is running");
+        let Some(wire::agent_message::Message::Hello(hello)) = waiting
+            .inbound
+            .message()
+            .await
+            .expect("the agent's first message is readable")
+            .and_then(|first| first.message)
         else {
             panic!("not a hello");
         };
         let (sender, receiver) = mpsc::channel(16);
-        waiting.answer.send(Ok(receiver)).expect("the agent waits");
+        waiting.answer.send(Ok(receiver)).expect("the agent is waiting for the response");
         let peer = Peer { inbound: waiting.inbound, sender };
         peer.send(wire::controller_message::Message::Welcome(wire::Welcome {
             controller_id: "c".to_owned(),
@@ -122,25 +127,25 @@ impl Controller {
 
     /// Rejects the next session with this status.
     pub(crate) async fn refuse(&self, status: Status) {
-        let waiting = self.sessions.lock().await.recv().await.expect("the service is there");
+        let waiting = self.sessions.lock().await.recv().await.expect("the controller's server is running");
         assert!(waiting.answer.send(Err(status)).is_ok(), "the agent waits");
     }
 
     /// Returns the next log chunk that the agent pushed.
     pub(crate) async fn chunk(&self) -> wire::LogChunk {
-        self.chunks.lock().await.recv().await.expect("the service is there")
+        self.chunks.lock().await.recv().await.expect("the controller's server is running")
     }
 
     /// Returns the agent's next message on any exec stream.
     pub(crate) async fn output(&self) -> wire::ConduitOutput {
-        self.conduits.lock().await.recv().await.expect("the service is there")
+        self.conduits.lock().await.recv().await.expect("the controller's server is running")
     }
 }
 
 impl Peer {
     pub(crate) async fn send(&self, message: wire::controller_message::Message) {
         let message = wire::ControllerMessage { message: Some(message) };
-        self.sender.send(Ok(message)).await.expect("the agent is there");
+        self.sender.send(Ok(message)).await.expect("the agent is connected");
     }
 
     pub(crate) async fn receive(&mut self) -> Option<wire::agent_message::Message> {

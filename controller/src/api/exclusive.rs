@@ -15,7 +15,7 @@ pub(crate) struct Exclusive(Mutex<HashMap<String, Weak<Semaphore>>>);
 impl Exclusive {
     /// Acquires the lock for `key`, waiting if it is held. Dropping the permit releases it.
     pub(crate) async fn lock(&self, key: String) -> OwnedSemaphorePermit {
-        self.semaphore(key).acquire_owned().await.expect("it is never closed")
+        self.semaphore(key).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     fn semaphore(&self, key: String) -> Arc<Semaphore> {

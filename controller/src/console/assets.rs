@@ -168,7 +168,7 @@ impl Assets {
             FILES.iter().map(|(name, content)| (*name, Packed::new(kind(name), Bytes::from_static(content))));
         Self {
             version,
-            policy: HeaderValue::try_from(policy).expect("letters, digits and signs"),
+            policy: HeaderValue::try_from(policy).expect("the policy contains only visible ASCII"),
             page: Packed::new("text/html; charset=utf-8", page.into()),
             files: files.collect(),
         }
@@ -197,8 +197,8 @@ fn kind(name: &str) -> &'static str {
 impl Packed {
     fn new(kind: &'static str, plain: Bytes) -> Self {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-        encoder.write_all(&plain).expect("memory takes everything");
-        let compressed = encoder.finish().expect("memory takes everything").into();
+        encoder.write_all(&plain).expect("writing to a Vec cannot fail");
+        let compressed = encoder.finish().expect("writing to a Vec cannot fail").into();
         Self { kind, plain, compressed }
     }
 

@@ -62,7 +62,7 @@ fn packed(document: Vec<u8>, headers: &HeaderMap) -> Response {
     }
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     let packed = encoder.write_all(&document).and_then(|()| encoder.finish());
-    let mut response = answer(StatusCode::OK, packed.expect("memory takes everything"));
+    let mut response = answer(StatusCode::OK, packed.expect("writing to a Vec cannot fail"));
     response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response
 }

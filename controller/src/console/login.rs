@@ -92,7 +92,7 @@ pub(super) fn stranger(fault: &Fault) -> Response {
 }
 
 fn with_cookie(mut response: Response, cookie: String) -> Response {
-    let cookie = HeaderValue::from_str(&cookie).expect("it is of letters, digits and a few signs");
+    let cookie = HeaderValue::from_str(&cookie).expect("the cookie contains only visible ASCII");
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     response
 }

@@ -96,9 +96,10 @@ mod tests {
     #[tokio::test]
     async fn bodies_have_so_much_room_together_and_give_it_back() {
         let room = Room::new(10);
-        let first = room.collect(Body::from("123456")).await.expect("there is room");
+        let first = room.collect(Body::from("123456")).await.expect("the first body fits the budget");
         assert_eq!(first.bytes, "123456");
-        let refused = room.collect(Body::from("12345")).await.err().expect("there is none");
+        let refused =
+            room.collect(Body::from("12345")).await.err().expect("the second body exceeds the budget");
         assert_eq!(refused.name, "ThrottlingException");
         drop(first);
         assert!(room.collect(Body::from("1234567890")).await.is_ok());

@@ -88,7 +88,7 @@ fn request(
     frame.put_slice(message);
     let mut request = Request::new(Full::new(frame.freeze()));
     *request.method_mut() = Method::POST;
-    *request.uri_mut() = path.parse().expect("names of the schema are a path");
+    *request.uri_mut() = path.parse().expect("a method path from the schema is a valid URI");
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     if let Some(trace) = headers.get(TRACEPARENT) {
         request.headers_mut().insert(TRACEPARENT, trace.clone());

@@ -65,13 +65,13 @@ fn to_json(document: Cbor) -> Result<Value, Mistake> {
 
 /// Converts a JSON response document into CBOR.
 pub(super) fn write(message: Index, document: &[u8]) -> Vec<u8> {
-    let document: Value = serde_json::from_slice(document).expect("our own writer wrote it");
+    let document: Value = serde_json::from_slice(document).expect("the JSON writer produces valid JSON");
     encode(&object(message, &document))
 }
 
 fn encode(document: &Cbor) -> Vec<u8> {
     let mut bytes = Vec::new();
-    ciborium::into_writer(document, &mut bytes).expect("memory takes everything");
+    ciborium::into_writer(document, &mut bytes).expect("writing to a Vec cannot fail");
     bytes
 }
 
@@ -113,7 +113,7 @@ fn value(shape: &Shape, document: &Value) -> Cbor {
         }
         // Lists of strings and free-form documents have no further schema types, so they are converted directly.
         Shape::Document | Shape::BareList(_) => {
-            Cbor::serialized(document).expect("CBOR has all that JSON has")
+            Cbor::serialized(document).expect("every JSON value has a CBOR form")
         }
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     fn index(name: &str) -> Index {
-        Schema::get().message(name).expect("a message of the schema")
+        Schema::get().message(name).expect("the message is in the schema")
     }
 
     #[test]

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn of(name: &str, form: &str) -> (Value, Option<String>) {
-        document(Schema::get().message(name).expect("a message of the schema"), form.as_bytes()).unwrap()
+        document(Schema::get().message(name).expect("the message is in the schema"), form.as_bytes()).unwrap()
     }
 
     #[test]

@@ -13,15 +13,16 @@ const NOW_MS: i64 = 1_700_000_000_000;
 pub fn transcoder(place: u16, document: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
-    let index = Schema::get().message(name).expect("a message of the schema");
+    let index = Schema::get().message(name).expect("the message is in the schema");
     let Ok(message) = read(index, document) else { return false };
     let written = |message: &[u8]| {
         let mut document = Vec::new();
-        write(index, message, Times::EpochSeconds, &mut document).expect("the reader writes messages");
+        write(index, message, Times::EpochSeconds, &mut document)
+            .expect("the reader produces valid protobuf");
         document
     };
     let once = written(&message);
-    let again = read(index, &once).expect("the writer writes documents");
+    let again = read(index, &once).expect("the writer produces valid JSON");
     assert_eq!(once, written(&again), "{name}");
     true
 }
@@ -31,7 +32,7 @@ pub fn transcoder(place: u16, document: &[u8]) -> bool {
 pub fn form(place: u16, form: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
-    let index = Schema::get().message(name).expect("a message of the schema");
+    let index = Schema::get().message(name).expect("the message is in the schema");
     let _ = super::rest_xml::read(index, serde_json::Map::new(), form);
     let Ok((document, unknown)) = super::form::document(index, form) else { return false };
     read(index, document.to_string().as_bytes()).is_ok() && unknown.is_none()
@@ -42,7 +43,7 @@ pub fn form(place: u16, form: &[u8]) -> bool {
 pub fn cbor(place: u16, body: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
-    let index = Schema::get().message(name).expect("a message of the schema");
+    let index = Schema::get().message(name).expect("the message is in the schema");
     super::cbor::read(index, body).is_ok()
 }
 
@@ -111,9 +112,10 @@ mod tests {
     fn documents(seed: u64) -> Vec<Vec<u8>> {
         let document = |name: &str| {
             let message = super::super::json::tests::random_message(name, seed);
-            let index = Schema::get().message(name).expect("a message of the schema");
+            let index = Schema::get().message(name).expect("the message is in the schema");
             let mut document = Vec::new();
-            write(index, &message, Times::EpochSeconds, &mut document).expect("a message");
+            write(index, &message, Times::EpochSeconds, &mut document)
+                .expect("the message is valid protobuf");
             document
         };
         Schema::get().names().map(document).collect()
@@ -125,7 +127,7 @@ mod tests {
         for seed in 0..10 {
             let mut rng = StdRng::seed_from_u64(seed);
             for (place, mut document) in documents(seed).into_iter().enumerate() {
-                let place = u16::try_from(place).expect("few messages");
+                let place = u16::try_from(place).expect("the message index fits in a u16");
                 assert!(transcoder(place, &document), "undamaged it can be read");
                 for _ in 0..3 {
                     damage(&mut document, &mut rng);
@@ -145,7 +147,8 @@ mod tests {
         let whole = b"Filter.1.Name=vpc-id&Filter.1.Value.1=x&Filter.1.Value.2=y%20z&MaxResults=5";
         let names: Vec<&str> = Schema::get().names().collect();
         let place = names.iter().position(|name| *name == "berth.ec2.v1.DescribeSubnetsRequest");
-        let place = u16::try_from(place.expect("a message of the schema")).expect("few messages");
+        let place = u16::try_from(place.expect("the message is in the schema"))
+            .expect("the message index fits in a u16");
         let (mut read, all) = (0, 2_000);
         for seed in 0..all {
             let mut damaged = whole.to_vec();
@@ -160,11 +163,12 @@ mod tests {
         let (mut read, mut all) = (0, 0);
         for (place, name) in Schema::get().names().enumerate() {
             let message = super::super::json::tests::random_message(name, 1);
-            let index = Schema::get().message(name).expect("a message of the schema");
+            let index = Schema::get().message(name).expect("the message is in the schema");
             let mut document = Vec::new();
-            write(index, &message, Times::EpochSeconds, &mut document).expect("a message");
+            write(index, &message, Times::EpochSeconds, &mut document)
+                .expect("the message is valid protobuf");
             let mut body = super::super::cbor::write(index, &document);
-            let place = u16::try_from(place).expect("few messages");
+            let place = u16::try_from(place).expect("the message index fits in a u16");
             assert!(cbor(place, &body), "{name}: undamaged it can be read");
             damage(&mut body, &mut StdRng::seed_from_u64(u64::from(place)));
             read += usize::from(cbor(place, &body));

@@ -120,7 +120,7 @@ pub(super) fn answer(
     document: &[u8],
     id: &RequestId,
 ) -> String {
-    let result: Value = serde_json::from_slice(document).expect("our own writer wrote it");
+    let result: Value = serde_json::from_slice(document).expect("our own writer produces valid JSON");
     let mut members = String::new();
     element(dialect, &result, Some(operation.output), &mut members);
     let operation = &operation.name;

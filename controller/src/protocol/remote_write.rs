@@ -93,7 +93,7 @@ impl Endpoint {
         let written = WriteRequest::unpack(&sent.bytes, REQUEST_BYTES)
             .map_err(|error| Fault::malformed(format!("The samples cannot be read: {error}.")))?;
         let operation = target::of_target(OPERATION).and_then(|(service, name)| service.operation(name));
-        let operation = operation.expect("the schema has it");
+        let operation = operation.expect("PutMetricData is in the schema");
         let (batches, mut rejected) = batches(&written)?;
         for metric_data in batches {
             let request = PutMetricDataRequest {

@@ -107,7 +107,8 @@ fn label(segment: &str) -> Option<&str> {
 fn routes() -> Vec<Route> {
     let pool = POOL.clone();
     let option = |name: &str| {
-        pool.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares it")
+        pool.get_extension_by_name(&format!("berth.options.v1.{name}"))
+            .expect("the schema declares the option")
     };
     let bindings = |message: MessageDescriptor, name: &str| -> Vec<(String, String)> {
         let option = option(name);

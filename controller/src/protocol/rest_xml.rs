@@ -45,7 +45,8 @@ pub(super) fn read(message: Index, bound: Map<String, Value>, body: &[u8]) -> Re
 
 /// Converts the JSON of a result to the status, headers and XML body of the response.
 pub(super) fn answer(operation: &Operation, document: &[u8]) -> (StatusCode, HeaderMap, Vec<u8>) {
-    let mut fields: Map<String, Value> = serde_json::from_slice(document).expect("our own writer wrote it");
+    let mut fields: Map<String, Value> =
+        serde_json::from_slice(document).expect("our own writer produces valid JSON");
     let route = rest::route_of(operation);
     let header = |(name, field): &(String, String)| {
         let value = HeaderValue::from_str(fields.remove(field)?.as_str()?).ok()?;
@@ -178,7 +179,8 @@ fn write_element(name: &str, value: &Value, (shape, item): (&Shape, &str), xml: 
 
 fn items() -> BTreeMap<(Index, u32), String> {
     let pool = POOL.clone();
-    let option = pool.get_extension_by_name("berth.options.v1.xml_item").expect("the schema declares it");
+    let option =
+        pool.get_extension_by_name("berth.options.v1.xml_item").expect("the schema declares the option");
     let mut items = BTreeMap::new();
     for message in pool.all_messages() {
         let Some(index) = Schema::get().message(message.full_name()) else { continue };

@@ -293,7 +293,7 @@ impl Builder<'_> {
             json_name: field.json_name().into(),
             plain_name: field.name().replace('_', "").into(),
             many,
-            shape: shape.expect("the packages that are served use only kinds that AWS JSON has"),
+            shape: shape.expect("the served packages use only types that AWS JSON supports"),
         }
     }
 

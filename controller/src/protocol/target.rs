@@ -72,7 +72,9 @@ fn operations() -> BTreeMap<(ServiceKey, String), Operation> {
         };
         for method in service.methods() {
             let index = |message: prost_reflect::MessageDescriptor| {
-                Schema::get().message(message.full_name()).expect("messages of a service are of its package")
+                Schema::get()
+                    .message(message.full_name())
+                    .expect("a service's messages are in its own package")
             };
             let operation = Operation {
                 name: method.name().into(),

@@ -42,9 +42,7 @@ pub enum DiskError {
         source: io::Error,
     },
     #[error("the data directory {} is in use by another process", path.display())]
-    InUse {
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     #[error("read from the database")]
     Read(#[source] io::Error),
     #[error("write to the database")]

@@ -96,9 +96,7 @@ pub enum Error {
     },
     /// The content does not have the expected digest. The upload is discarded.
     #[error("the content has the digest {actual}")]
-    DigestMismatch {
-        actual: Digest,
-    },
+    DigestMismatch { actual: Digest },
     /// The blob exceeds the size limit. The upload is discarded.
     #[error("a blob may have at most {limit} bytes")]
     TooLarge {
@@ -358,7 +356,7 @@ impl Store {
 
     #[cfg(test)]
     fn temporary(settings: &Settings, clock: Clock) -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory");
+        let directory = tempfile::tempdir().expect("a temporary directory can be created");
         let store = Self::new(settings, Some(directory.path()), clock, Entropy::system(), Shutdown::new());
         Self { directory: Some(directory), ..store }
     }

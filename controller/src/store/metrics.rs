@@ -294,11 +294,11 @@ impl Source for OfRegion {
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(bytes: &[u8]) {
     let mut records = 0;
-    let whole = journal::read(bytes, |_| records += 1).expect("bytes can be read");
+    let whole = journal::read(bytes, |_| records += 1).expect("reading from a slice cannot fail");
     assert!(whole <= bytes.len() as u64 && records <= whole);
     if let Ok(minutes) = chunk::decode(bytes) {
         let again = chunk::encode(&minutes).and_then(|bytes| chunk::decode(&bytes));
-        let again = again.expect("what was read can be written");
+        let again = again.expect("a decoded chunk can be encoded again");
         assert!(minutes.iter().map(|(minute, _)| minute).eq(again.iter().map(|(minute, _)| minute)));
     }
 }

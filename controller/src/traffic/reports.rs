@@ -354,7 +354,7 @@ mod tests {
         heard.beat(vec![beat("a", 100), beat("b", 2_000)]);
         // A stale heartbeat: proxy `a` has reconnected elsewhere, and its previous controller has not noticed yet.
         heard.beat(vec![beat("a", 1_200)]);
-        let live = heard.live(&view).expect("time enough");
+        let live = heard.live(&view).expect("the new leader's waiting period has passed");
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);
     }
 

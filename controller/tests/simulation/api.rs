@@ -43,7 +43,8 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 }
 
 pub(crate) fn unix_ms(timestamp: &Value) -> i64 {
-    let time: prost_types::Timestamp = timestamp.as_str().expect("a timestamp").parse().unwrap();
+    let time: prost_types::Timestamp =
+        timestamp.as_str().expect("the timestamp is a string").parse().unwrap();
     time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000
 }
 

@@ -68,7 +68,7 @@ impl Proxy {
                 outbound.unbounded_send(pb::Report { is_beat: true, ..Default::default() }).ok()?;
                 continue;
             };
-            let update = table.ok()??.update.expect("a current proxy gets updates");
+            let update = table.ok()??.update.expect("a proxy at the current level gets incremental updates");
             groups.retain(|key, _| !update.removed.contains(key));
             for entry in update.entries.iter().filter(|entry| entry.kind() == pb::EntryKind::TargetGroup) {
                 groups.insert(entry.key, pb::TargetGroup::decode(&entry.body[..]).unwrap());

@@ -263,7 +263,7 @@ mod tests {
         let state = new_state(&wanted(1, 2), HOST, |port| port);
         assert!(check_same(&state, &Wanted::default()).is_ok());
         assert!(check_same(&state, &wanted(1, 2)).is_ok());
-        let failure = check_same(&state, &wanted(3, 2)).expect_err("another shape");
+        let failure = check_same(&state, &wanted(3, 2)).expect_err("the number of controllers differs");
         assert_eq!(failure.message, "a dev cluster already exists, and it has 1 controller, not 3");
     }
 

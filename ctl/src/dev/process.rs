@@ -157,11 +157,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_is_recognised_by_its_directory_and_stopped() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let log = dir.path().join("log");
         let script = "echo up; exec sleep 600".to_owned();
         let arguments = ["-c".to_owned(), script, dir.path().display().to_string()];
-        let pid = start(Path::new("/bin/sh"), &arguments, &log).expect("started");
+        let pid = start(Path::new("/bin/sh"), &arguments, &log).expect("the shell starts");
         // `exec sleep` replaces the command line; only the shell had the directory among its arguments.
         let deadline = Instant::now() + Duration::from_secs(10);
         while tail(&log, 1) != "up" && Instant::now() < deadline {
@@ -174,11 +174,11 @@ mod tests {
 
     #[test]
     fn a_process_runs_from_its_start_to_its_end() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let waits = ["-c".to_owned(), "kill -STOP $$; :".to_owned(), dir.path().display().to_string()];
         // The command line of a process appears in `/proc` only a moment after the process is spawned.
         let pids = (0..100).map(|_| {
-            let pid = start(Path::new("/bin/sh"), &waits, &dir.path().join("log")).expect("started");
+            let pid = start(Path::new("/bin/sh"), &waits, &dir.path().join("log")).expect("the shell starts");
             assert!(is_running(pid, dir.path()), "{pid} counts as ended");
             pid
         });
@@ -194,21 +194,24 @@ mod tests {
 
     #[test]
     fn a_program_is_found_beside_this_one_first_and_missed_by_name() {
-        let dirs = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
+        let dirs = [
+            tempfile::tempdir().expect("a temporary directory can be created"),
+            tempfile::tempdir().expect("a temporary directory can be created"),
+        ];
         let [own, other] = dirs.each_ref().map(|dir| dir.path());
         let find = || find_in("berth-agent", own, other.as_os_str());
-        let error = find().expect_err("there is none").to_string();
+        let error = find().expect_err("the binary does not exist yet").to_string();
         assert!(error.contains("`berth-agent`") && error.contains(&own.display().to_string()), "{error}");
         for dir in [other, own] {
-            std::fs::write(dir.join("berth-agent"), "").expect("written");
-            assert_eq!(find().expect("there is one"), dir.join("berth-agent"));
+            std::fs::write(dir.join("berth-agent"), "").expect("the file can be written");
+            assert_eq!(find().expect("the binary exists"), dir.join("berth-agent"));
         }
     }
 
     #[test]
     fn a_taken_port_is_replaced() {
-        let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a port");
-        let port = taken.local_addr().expect("bound").port();
+        let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a loopback port is free");
+        let port = taken.local_addr().expect("the listener is bound").port();
         assert_ne!(free_port(port), port);
     }
 }

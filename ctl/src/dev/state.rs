@@ -160,17 +160,17 @@ mod tests {
 
     #[test]
     fn remembers_every_instance_it_ever_had() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let kind = Kind::Agent { zone: "a".to_owned(), cpu_units: 1, memory_mib: 1 };
         let agent = Member { name: "agent-1".to_owned(), kind, pid: Some(7) };
         let mut state = State { members: vec![agent.clone()], ..State::default() };
         state.learn_instances(dir.path(), ["b".to_owned()]);
         assert_eq!(state.instance_ids, ["b"]);
         std::fs::write(agent.ready_file(dir.path()), r#"{"ops":"127.0.0.1:1","container_instances":["a"]}"#)
-            .expect("written");
+            .expect("the ready file can be written");
         state.learn_instances(dir.path(), ["b".to_owned()]);
         assert_eq!(state.instance_ids, ["a", "b"]);
-        state.store(dir.path()).expect("written");
-        assert_eq!(State::load(dir.path()).expect("read"), Some(state));
+        state.store(dir.path()).expect("the state can be written");
+        assert_eq!(State::load(dir.path()).expect("the state can be read"), Some(state));
     }
 }

@@ -200,7 +200,7 @@ mod tests {
             failure.message,
             "The service cannot be stopped while it is scaled above 0. (InvalidParameterException)"
         );
-        assert!(failure.hint.expect("a remedy").contains("--force"));
+        assert!(failure.hint.expect("the failure has a hint").contains("--force"));
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(crate) fn from_value<M: Described>(value: &Json) -> Result<M, Mistakes> {
     let message = parser.message(&M::described(), value);
     match message {
         Some(message) if parser.mistakes.is_empty() => {
-            Ok(M::read(&message.encode_to_vec()).expect("same descriptor"))
+            Ok(M::read(&message.encode_to_vec()).expect("the message was built from the descriptor of M"))
         }
         _ => Err(Mistakes(parser.mistakes)),
     }
@@ -91,7 +91,7 @@ impl Parser {
         }
         let mut message = DynamicMessage::new(descriptor.clone());
         if is_bare_list(descriptor) {
-            let items = descriptor.fields().next().expect("a bare list has one member");
+            let items = descriptor.fields().next().expect("a bare list has one field");
             let list = self.list(&items, value)?;
             message.set_field(&items, list);
             return Some(message);

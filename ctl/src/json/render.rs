@@ -152,7 +152,7 @@ fn nested<S: Serializer>(message: &DynamicMessage, serializer: S) -> Result<S::O
             free_form(&value).serialize(serializer)
         }
         _ if is_bare_list(&descriptor) => {
-            let items = descriptor.fields().next().expect("a bare list has one member");
+            let items = descriptor.fields().next().expect("a bare list has one field");
             list(&items.kind(), message.get_field(&items).as_list().unwrap_or_default(), serializer)
         }
         _ => Message { message, outermost: false }.serialize(serializer),

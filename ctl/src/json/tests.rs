@@ -30,11 +30,14 @@ fn round_trip<M: Described>(document: &Value) -> Result<Value, Mistakes> {
 
 fn task_definitions(dir: &Path) -> Vec<(String, Value)> {
     let mut all = Vec::new();
-    for entry in std::fs::read_dir(dir).expect("the folder is there") {
-        let path = entry.expect("readable").path();
+    for entry in std::fs::read_dir(dir).expect("the directory exists") {
+        let path = entry.expect("the directory entry is readable").path();
         if path.extension().is_some_and(|extension| extension == "json") {
-            let text = std::fs::read_to_string(&path).expect("readable");
-            all.push((path.display().to_string(), serde_json::from_str(&text).expect("JSON")));
+            let text = std::fs::read_to_string(&path).expect("the file is readable");
+            all.push((
+                path.display().to_string(),
+                serde_json::from_str(&text).expect("the file is valid JSON"),
+            ));
         }
     }
     all
@@ -90,7 +93,8 @@ fn every_kind_of_member_survives() {
         },
         "volumeConfigurations": [{"name": "v", "managedEBSVolume": {"sizeInGiB": 20}}],
     });
-    let message: CreateServiceRequest = from_value(&document).expect("a service");
+    let message: CreateServiceRequest =
+        from_value(&document).expect("the document is a valid CreateService request");
     assert_eq!(message.desired_count, Some(0));
     assert_eq!(normal(&to_value(&message)), normal(&document));
 }
@@ -98,14 +102,17 @@ fn every_kind_of_member_survives() {
 #[test]
 fn a_present_message_stays_present() {
     let document = json!({"family": "a", "volumes": [{"name": "v", "host": {}}]});
-    let message: RegisterTaskDefinitionRequest = from_value(&document).expect("a task definition");
+    let message: RegisterTaskDefinitionRequest =
+        from_value(&document).expect("the document is a valid task definition");
     assert!(message.volumes[0].host.is_some());
     assert_eq!(to_value(&message)["volumes"], document["volumes"]);
 }
 
 #[test]
 fn a_bare_list_tells_absent_from_empty() {
-    let read = |document: &Value| from_value::<UpdateServiceRequest>(document).expect("an update");
+    let read = |document: &Value| {
+        from_value::<UpdateServiceRequest>(document).expect("the document is a valid UpdateService request")
+    };
     assert_eq!(read(&json!({"service": "web"})).placement_strategy, None);
     let cleared = read(&json!({"service": "web", "placementStrategy": []}));
     assert_eq!(cleared.placement_strategy.as_ref().map(|list| list.items.len()), Some(0));
@@ -123,7 +130,7 @@ fn times_are_written_as_people_read_them() {
         (json!("2024-11-25T14:56:42+01:00"), "2024-11-25T13:56:42Z"),
     ];
     for (time, expected) in rows {
-        let event: ServiceEvent = from_value(&json!({"createdAt": time})).expect("a time");
+        let event: ServiceEvent = from_value(&json!({"createdAt": time})).expect("the timestamp is valid");
         assert_eq!(to_value(&event)["createdAt"], expected);
     }
 }
@@ -140,7 +147,10 @@ fn whole_numbers_of_64_bits_are_numbers() {
 #[test]
 fn members_come_in_the_order_of_the_schema() {
     let event = ServiceEvent { message: Some("m".to_owned()), id: Some("i".to_owned()), created_at: None };
-    assert_eq!(serde_json::to_string(&render(&event)).expect("JSON"), r#"{"id":"i","message":"m"}"#);
+    assert_eq!(
+        serde_json::to_string(&render(&event)).expect("the event serialises as JSON"),
+        r#"{"id":"i","message":"m"}"#
+    );
 }
 
 #[test]
@@ -179,7 +189,8 @@ fn mistakes_are_all_named_with_a_way_out() {
         ),
     ];
     for (document, expected) in rows {
-        let mistakes = from_value::<RegisterTaskDefinitionRequest>(&document).expect_err("a mistake");
+        let mistakes =
+            from_value::<RegisterTaskDefinitionRequest>(&document).expect_err("the document is invalid");
         assert_eq!(mistakes.to_string(), expected);
     }
 }

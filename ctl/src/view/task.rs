@@ -231,7 +231,7 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
     fn eighty_columns_keep_what_matters_most() {
         let surface = Surface { width: Some(80), ..Surface::default() };
         let text = table(&[task()], 1_180_000).render(surface);
-        let header = text.lines().next().expect("a header");
+        let header = text.lines().next().expect("the table has a header");
         assert_eq!(header, "TASK          SERVICE  TASK DEFINITION  STATUS   INSTANCE      ZONE  AGE");
     }
 

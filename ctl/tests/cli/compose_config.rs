@@ -33,7 +33,7 @@ fn model(command: &mut Command, folder: &Path, variables: &[&str]) -> Result<Val
         .env("HOME", folder)
         .envs(variables)
         .output()
-        .expect("it runs");
+        .expect("the command runs");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(matches!(output.status.code(), Some(0..100)), "{command:?} crashed: {stderr}");
     let mut model: serde_json::Map<String, Value> =
@@ -57,14 +57,17 @@ fn compare(projects: &str, is_valid: bool) {
     let Some(compose) = docker_compose() else { return };
     let mut wrong = Vec::new();
     for project in projects.trim_start_matches("=== ").split("\n=== ") {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a temporary directory is created");
         let folder = root.path().join(FOLDER);
         let mut parts = project.split("\n--- ");
-        let header: Vec<&str> = parts.next().expect("a title").lines().collect();
-        for (name, content) in parts.map(|part| part.split_once('\n').expect("a file with content")) {
+        let header: Vec<&str> = parts.next().expect("the project has a title").lines().collect();
+        for (name, content) in
+            parts.map(|part| part.split_once('\n').expect("the file name is followed by content"))
+        {
             let path = folder.join(name);
-            std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
-            std::fs::write(path, content).expect("written");
+            std::fs::create_dir_all(path.parent().expect("the path has a parent directory"))
+                .expect("the directory is created");
+            std::fs::write(path, content).expect("the file is written");
         }
         for run in if header.len() > 1 { &header[1..] } else { &["$"] } {
             let (variables, flags): (Vec<_>, Vec<_>) =

@@ -25,11 +25,11 @@ fn clusters() -> Vec<Cluster> {
 #[tokio::test]
 async fn init_makes_what_a_controller_and_its_users_need_and_can_be_repeated() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
-    let before = std::fs::read(stage.home.path().join("admin.json")).expect("written");
+    let before = std::fs::read(stage.home.path().join("admin.json")).expect("init wrote admin.json");
     let again = stage.berth("init").await;
     assert_eq!(again.code, 0);
     assert!(again.stdout.starts_with("Kept the keys of cluster "), "{}", again.stdout);
-    assert_eq!(std::fs::read(stage.home.path().join("admin.json")).expect("kept"), before);
+    assert_eq!(std::fs::read(stage.home.path().join("admin.json")).expect("admin.json still exists"), before);
     let listed = stage.berth("cluster list").await;
     let expected = "\
 NAME     STATUS  INSTANCES  SERVICES  RUNNING  PENDING
@@ -41,7 +41,7 @@ prod     ACTIVE  3          2         7        0
 
 #[tokio::test]
 async fn nobody_at_the_endpoint_is_code_3_and_names_the_remedy() {
-    let home = tempfile::tempdir().expect("a directory");
+    let home = tempfile::tempdir().expect("a temporary directory is created");
     let ran = run_in(home.path(), "--endpoints 127.0.0.1:1 cluster list").await;
     assert_eq!(ran.code, 3);
     assert!(
@@ -91,7 +91,7 @@ async fn a_wrong_key_is_code_3() {
 #[tokio::test]
 async fn another_clusters_certificate_is_code_3() {
     let stage = Stage::new(Script::default()).await;
-    let other = tempfile::tempdir().expect("a directory");
+    let other = tempfile::tempdir().expect("a temporary directory is created");
     let made = run_in(other.path(), &format!("init --endpoint {}", stage.address)).await;
     assert_eq!(made.code, 0, "{}", made.stderr);
     let ran = run_in(other.path(), "cluster list").await;

@@ -11,7 +11,7 @@ async fn a_registered_file_comes_back_as_json() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/task-definitions/web.json");
     let ran = stage.berth(&format!("td register -f {file} --image app=web:v43 -o json")).await;
     assert_eq!(ran.code, 0, "{}", ran.stderr);
-    let response: Value = serde_json::from_str(&ran.stdout).expect("JSON");
+    let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");
     assert_eq!(response["taskDefinition"]["family"], "web");
     assert_eq!(response["taskDefinition"]["containerDefinitions"][0]["image"], "web:v43");
     assert_eq!(
@@ -33,10 +33,13 @@ async fn yaml_is_read_from_standard_input_and_a_mistake_is_code_2() {
         .stderr(std::process::Stdio::piped())
         .spawn()
         .expect("the binary runs");
-    let mut stdin = child.stdin.take().expect("piped");
-    stdin.write_all(b"family: web\ncontainerDefinitions:\n  - nmae: app\n").await.expect("written");
+    let mut stdin = child.stdin.take().expect("standard input is piped");
+    stdin
+        .write_all(b"family: web\ncontainerDefinitions:\n  - nmae: app\n")
+        .await
+        .expect("the input is written");
     drop(stdin);
-    let output = child.wait_with_output().await.expect("it ends");
+    let output = child.wait_with_output().await.expect("the process exits");
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
@@ -48,12 +51,12 @@ async fn yaml_is_read_from_standard_input_and_a_mistake_is_code_2() {
 async fn documents_are_json_or_yaml() {
     let stage = Stage::new(Script::default()).await;
     let ran = stage.berth("cluster create prod -o json").await;
-    let response: Value = serde_json::from_str(&ran.stdout).expect("JSON");
+    let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");
     assert_eq!(response, json!({"cluster": {"clusterName": "prod", "status": "ACTIVE"}}));
     let ran = stage.berth("cluster create prod -o yaml").await;
     assert_eq!(ran.stdout, "cluster:\n  clusterName: prod\n  status: ACTIVE\n");
     let ran = stage.berth("cluster list -o json").await;
-    let response: Value = serde_json::from_str(&ran.stdout).expect("JSON");
+    let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");
     assert_eq!(response, json!({"clusters": [], "failures": []}), "what is empty can be iterated over");
 }
 
@@ -65,7 +68,7 @@ async fn a_closed_pipe_ends_it_without_a_word() {
         ..Cluster::default()
     };
     let stage = Stage::new(Script { clusters: (0..20).map(cluster).collect(), ..Script::default() }).await;
-    let (reader, writer) = std::io::pipe().expect("a pipe");
+    let (reader, writer) = std::io::pipe().expect("a pipe is created");
     drop(reader);
     let output = berth(stage.home.path())
         .args(["cluster", "list"])
@@ -79,7 +82,7 @@ async fn a_closed_pipe_ends_it_without_a_word() {
 
 #[tokio::test]
 async fn every_shell_gets_its_completion() {
-    let home = tempfile::tempdir().expect("a directory");
+    let home = tempfile::tempdir().expect("a temporary directory is created");
     for (shell, sign) in
         [("bash", "complete -F _berth"), ("zsh", "#compdef berth"), ("fish", "complete -c berth")]
     {
@@ -91,7 +94,7 @@ async fn every_shell_gets_its_completion() {
 
 #[tokio::test]
 async fn help_names_the_exit_codes() {
-    let home = tempfile::tempdir().expect("a directory");
+    let home = tempfile::tempdir().expect("a temporary directory is created");
     let ran = crate::run_in(home.path(), "--help").await;
     assert_eq!(ran.code, 0);
     assert!(ran.stdout.contains("Exit codes:\n  0  success\n  1  the cluster rejected"), "{}", ran.stdout);

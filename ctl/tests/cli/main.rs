@@ -42,13 +42,15 @@ pub(crate) struct Ran {
 impl Stage {
     /// Creates keys and a profile with `berth init`, as a user would, and starts a mock server that uses them.
     pub(crate) async fn new(script: Script) -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        let listen = bind(([127, 0, 0, 1], 0).into()).expect("a port");
-        let address = listen.local_addr().expect("bound").to_string();
+        let home = tempfile::tempdir().expect("a temporary directory is created");
+        let listen = bind(([127, 0, 0, 1], 0).into()).expect("a loopback port is free");
+        let address = listen.local_addr().expect("the listener is bound").to_string();
         let made = run_in(home.path(), &format!("init --endpoint {address}")).await;
         assert_eq!(made.code, 0, "{}", made.stderr);
-        let identity = ClusterIdentity::load(&home.path().join(CONTROLLER_FILE)).expect("what init wrote");
-        let certificate = identity.authority.issue(&["127.0.0.1".to_owned()]).expect("a certificate");
+        let identity = ClusterIdentity::load(&home.path().join(CONTROLLER_FILE))
+            .expect("init wrote a valid identity file");
+        let certificate =
+            identity.authority.issue(&["127.0.0.1".to_owned()]).expect("the CA issues a certificate");
         let shutdown = Shutdown::new();
         let routes = server::routes(script, identity);
         let stop = shutdown.clone();
@@ -92,8 +94,8 @@ impl From<Output> for Ran {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),
-            stdout: String::from_utf8(output.stdout).expect("text"),
-            stderr: String::from_utf8(output.stderr).expect("text"),
+            stdout: String::from_utf8(output.stdout).expect("standard output is UTF-8"),
+            stderr: String::from_utf8(output.stderr).expect("standard error is UTF-8"),
         }
     }
 }

@@ -41,10 +41,7 @@ pub enum Command {
         step: Step,
     },
     /// Starts an instance refresh, unless one is in progress.
-    StartRefresh {
-        group: String,
-        refresh: Box<Refresh>,
-    },
+    StartRefresh { group: String, refresh: Box<Refresh> },
     /// Ends the instance refresh in progress. Machines that it marked for removal but that are not draining yet stay in
     /// service.
     EndRefresh {

@@ -244,11 +244,11 @@ impl Ids {
 }
 
 fn high_half(number: u128) -> u64 {
-    u64::try_from(number >> 64).expect("64 bits are left")
+    u64::try_from(number >> 64).expect("the shifted value fits in 64 bits")
 }
 
 fn low_half(number: u128) -> u64 {
-    u64::try_from(number & u128::from(u64::MAX)).expect("64 bits are left")
+    u64::try_from(number & u128::from(u64::MAX)).expect("the masked value fits in 64 bits")
 }
 
 fn mix(mut number: u64) -> u64 {
@@ -283,7 +283,8 @@ impl fmt::Display for ServiceDeploymentId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         use std::fmt::Write as _;
         for place in (0..Self::LENGTH).rev() {
-            let digit = usize::try_from(self.0 / 62_u128.pow(place) % 62).expect("it is less than 62");
+            let digit =
+                usize::try_from(self.0 / 62_u128.pow(place) % 62).expect("a base-62 digit fits in usize");
             formatter.write_char(char::from(Self::DIGITS[digit]))?;
         }
         Ok(())
@@ -303,7 +304,7 @@ impl FromStr for ServiceDeploymentId {
         }
         let digit = |byte: u8| Self::DIGITS.iter().position(|known| *known == byte);
         let number = text.bytes().try_fold(0_u128, |number, byte| {
-            Some(number * 62 + u128::try_from(digit(byte)?).expect("it is less than 62"))
+            Some(number * 62 + u128::try_from(digit(byte)?).expect("a base-62 digit fits in u128"))
         });
         number.map(Self).ok_or_else(fail)
     }

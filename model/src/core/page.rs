@@ -153,7 +153,8 @@ mod tests {
         for (order, expected) in [(Order::Ascending, "abcde"), (Order::Descending, "edcba")] {
             let (mut token, mut seen) = (None::<String>, String::new());
             loop {
-                let bounds = parse(token.as_deref(), Some(2), 100).expect("valid");
+                let bounds =
+                    parse(token.as_deref(), Some(2), 100).expect("the pagination parameters are valid");
                 let page = bounds.cut(words.clone(), order, String::clone);
                 seen.extend(page.items);
                 token = page.next_token;
@@ -167,11 +168,12 @@ mod tests {
 
     #[test]
     fn a_page_goes_on_although_its_last_entry_is_gone() {
-        let first =
-            parse(None, Some(2), 100)
-                .expect("valid")
-                .cut(["a", "b", "c", "d"], Order::Ascending, |word| (*word).to_owned());
-        let next = parse(first.next_token.as_deref(), None, 100).expect("valid");
+        let first = parse(None, Some(2), 100).expect("the pagination parameters are valid").cut(
+            ["a", "b", "c", "d"],
+            Order::Ascending,
+            |word| (*word).to_owned(),
+        );
+        let next = parse(first.next_token.as_deref(), None, 100).expect("the first page's token is valid");
         let page = next.cut(["a", "c", "d"], Order::Ascending, |word| (*word).to_owned());
         assert_eq!(page, Page { items: vec!["c", "d"], next_token: None });
     }
@@ -186,8 +188,10 @@ mod tests {
         };
         let (mut token, mut pages) = (None::<String>, Vec::new());
         loop {
-            let bounds = parse(token.as_deref(), Some(2), 100).expect("valid");
-            let page = bounds.clone().take(after(bounds.after().expect("a word")), String::clone);
+            let bounds = parse(token.as_deref(), Some(2), 100).expect("the pagination parameters are valid");
+            let page = bounds
+                .clone()
+                .take(after(bounds.after().expect("any key parses as a string")), String::clone);
             pages.push((page.items.concat(), looked_at.take()));
             token = page.next_token;
             if token.is_none() {
@@ -195,8 +199,13 @@ mod tests {
             }
         }
         assert_eq!(pages, [("ab".to_owned(), 3), ("cd".to_owned(), 3), ("e".to_owned(), 1)]);
-        let foreign = parse(Some("7a"), None, 100).expect("it is a token").after::<crate::core::id::TaskId>();
-        assert_eq!(foreign.expect_err("of another list").exception.name(), "InvalidParameterException");
+        let foreign = parse(Some("7a"), None, 100)
+            .expect("the token is valid hexadecimal")
+            .after::<crate::core::id::TaskId>();
+        assert_eq!(
+            foreign.expect_err("the token's key is not a task id").exception.name(),
+            "InvalidParameterException"
+        );
     }
 
     #[test]
@@ -204,7 +213,7 @@ mod tests {
         let rows =
             [(None, Some(0)), (None, Some(101)), (None, Some(-1)), (Some("xyz"), None), (Some("abc"), None)];
         for (token, max_results) in rows {
-            let error = parse(token, max_results, 100).expect_err("refused");
+            let error = parse(token, max_results, 100).expect_err("the page size or token is invalid");
             assert_eq!(error.exception.name(), "InvalidParameterException", "{token:?} {max_results:?}");
         }
         assert!(parse(Some(""), None, 100).is_ok(), "an empty token is none");

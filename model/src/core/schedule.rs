@@ -42,19 +42,13 @@ pub enum Mistake {
         "{text:?} is not a cron expression with the fields minutes, hours, day of month, month, day of week \
          and year: {cause}"
     )]
-    Cron {
-        text: String,
-        cause: String,
-    },
+    Cron { text: String, cause: String },
     /// The fields of an alarm mute rule's five-field cron expression are not valid.
     #[error(
         "{text:?} is not a cron expression with the fields minutes, hours, day of month, month and day of \
          week: {cause}"
     )]
-    Crontab {
-        text: String,
-        cause: String,
-    },
+    Crontab { text: String, cause: String },
     /// The schedule of an alarm mute rule is neither `cron(...)` nor `at(...)`.
     #[error(
         "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week) or \

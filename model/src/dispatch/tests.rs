@@ -57,7 +57,7 @@ proptest! {
             prop_assert!(violations.is_empty(), "{violations:?} after {text}");
         }
         let bytes = machine.state.encode_snapshot();
-        let restored = Installation::decode_snapshot(&bytes).expect("it was written by this build");
+        let restored = Installation::decode_snapshot(&bytes).expect("this build wrote the snapshot");
         prop_assert!(restored == machine.state, "a snapshot lost something");
 
         let mut replayed = Machine::new().state;

@@ -82,7 +82,7 @@ mod tests {
     fn a_subnet_is_a_zone() {
         let (one, other) = (id("subnet", "eu-west-1a"), id("subnet", "rack 1"));
         assert_eq!(one, "subnet-be27be65752d776573742d3161");
-        let expression = constraint_of(&[&one, &other]).expect("zones");
+        let expression = constraint_of(&[&one, &other]).expect("default subnets produce a constraint");
         assert_eq!(expression, "attribute:ecs.availability-zone in ['eu-west-1a', 'rack 1']");
         assert!(Expression::parse(&expression).is_ok());
         for elsewhere in

@@ -94,7 +94,7 @@ mod tests {
     use crate::elbv2::LoadBalancer;
 
     fn pool(blocks: &[&str]) -> Pool {
-        Pool::new(blocks.iter().map(|text| text.parse().expect("a block")).collect())
+        Pool::new(blocks.iter().map(|text| text.parse().expect("a valid CIDR block")).collect())
     }
 
     #[test]
@@ -118,7 +118,10 @@ mod tests {
         assert_eq!([take(Audience::Machine), take(Audience::Machine)], ["127.1.0.1", "127.1.0.2"]);
         assert_eq!(tables.addresses().count(), 2, "each machine has the others itself");
         tables.holders.insert(Ipv4Addr::new(10, 0, 0, 254), Holder::default());
-        let stored = rmp_serde::to_vec_named(&tables).expect("it is stored");
-        assert_eq!(crate::core::messagepack::from_slice::<Tables>(&stored).expect("and read"), tables);
+        let stored = rmp_serde::to_vec_named(&tables).expect("the tables serialise");
+        assert_eq!(
+            crate::core::messagepack::from_slice::<Tables>(&stored).expect("the tables deserialise"),
+            tables
+        );
     }
 }

@@ -70,7 +70,8 @@ fn collect(pages: &Pages<'_>) -> Result<Points, String> {
                 .extend(part.points.iter().map(|(at, value)| (*at, value.to_bits())));
         }
         let Some(next) = page.next else { return Ok(all) };
-        cursor = Some(Cursor::parse(&next.to_string()).expect("a token that was just written"));
+        cursor =
+            Some(Cursor::parse(&next.to_string()).expect("a cursor that was just formatted can be parsed"));
     }
 }
 

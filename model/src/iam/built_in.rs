@@ -20,8 +20,8 @@ const CREATED_AT: Timestamp = Timestamp::from_unix_ms(1_735_689_600_000);
 
 /// The built-in policies, by name.
 static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
-    let aws: BTreeMap<String, Value> =
-        serde_json::from_str(include_str!("built_in/aws.json")).expect("a test reads the same file");
+    let aws: BTreeMap<String, Value> = serde_json::from_str(include_str!("built_in/aws.json"))
+        .expect("the embedded file is valid JSON, which a test checks");
     let all = aws.into_iter().chain(preset::statements()).map(|(name, statements)| policy(&name, statements));
     all.map(|policy| (policy.header.name.clone(), policy)).collect()
 });

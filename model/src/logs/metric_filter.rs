@@ -174,7 +174,8 @@ mod tests {
             (columns, "$bytes", None, Some("$ip"), "10.0.0.1 500 7", Some((Some("10.0.0.1"), 7.0))),
         ];
         for (pattern, value, default, dimension, message, expected) in rows {
-            let sample = filter(pattern, value, default, dimension).expect("valid").sample(message);
+            let sample =
+                filter(pattern, value, default, dimension).expect("the filter is valid").sample(message);
             let sample =
                 sample.as_ref().map(|(dimensions, value)| (dimensions.get("by").map(String::as_str), *value));
             assert_eq!(sample, expected, "{pattern} on {message}");
@@ -193,6 +194,10 @@ mod tests {
         ] {
             assert!(filter(pattern, value, None, None).expect_err(value).contains("must name a value"));
         }
-        assert!(filter("[a]", "1", Some(0.0), Some("$a")).expect_err("both").contains("cannot have both"));
+        assert!(
+            filter("[a]", "1", Some(0.0), Some("$a"))
+                .expect_err("a default value and dimensions together are rejected")
+                .contains("cannot have both")
+        );
     }
 }

@@ -413,7 +413,7 @@ fn letters(ids: &mut Ids, count: usize) -> String {
     const ALL: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut number = ids.number();
     let mut next = || {
-        let place = usize::try_from(number % 36).expect("it is less than 36");
+        let place = usize::try_from(number % 36).expect("a remainder below 36 fits in usize");
         number /= 36;
         char::from(ALL[place])
     };

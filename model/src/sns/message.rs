@@ -39,7 +39,7 @@ impl Message {
 
     /// Serialises the message as the JSON payload of an outbox delivery.
     pub fn encode(&self) -> String {
-        serde_json::to_string(self).expect("texts and numbers have a JSON form")
+        serde_json::to_string(self).expect("strings and numbers always serialise to JSON")
     }
 
     /// Returns the message text for `protocol`, or the default text if it has no specific one.

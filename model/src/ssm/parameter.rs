@@ -81,7 +81,7 @@ impl ParameterType {
 impl Parameter {
     /// Returns the latest version of the parameter.
     pub fn latest(&self) -> &ParameterVersion {
-        self.versions.last().expect("a parameter is made with its first version and keeps its last")
+        self.versions.last().expect("a parameter always has at least one version")
     }
 
     /// Returns the version with this number, if it is still retained.

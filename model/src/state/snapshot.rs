@@ -28,9 +28,7 @@ pub enum DecodeError {
     Empty,
     /// The snapshot was written by a newer build.
     #[error("the snapshot has layout version {found}, this build reads {LAYOUT_VERSION}")]
-    Version {
-        found: u8,
-    },
+    Version { found: u8 },
     /// The snapshot's body is not a valid MessagePack encoding of the state.
     #[error("the snapshot cannot be read")]
     Malformed(#[source] Malformed),

@@ -232,7 +232,7 @@ impl Machine {
     /// Applies `change` to a task's observed state, and reports the result from the task's instance with the next
     /// report version.
     pub(crate) fn observe(&mut self, task: TaskId, change: impl FnOnce(&mut Observed)) {
-        let known = self.state.task(task).expect("it was started");
+        let known = self.state.task(task).expect("the task was started");
         let mut observed = known.observed.clone();
         observed.report_version += 1;
         change(&mut observed);
@@ -281,7 +281,7 @@ impl Dice {
     }
 
     pub(crate) fn small(&mut self, bound: u32) -> u32 {
-        u32::try_from(self.below(u64::from(bound))).expect("it is below a u32")
+        u32::try_from(self.below(u64::from(bound))).expect("the number is below a u32 bound")
     }
 
     pub(crate) fn percent(&mut self, chance: u64) -> bool {
@@ -289,7 +289,7 @@ impl Dice {
     }
 
     pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        let at = self.below(u64::try_from(from.len()).expect("it fits"));
-        &from[usize::try_from(at).expect("it is an index")]
+        let at = self.below(u64::try_from(from.len()).expect("the length fits in u64"));
+        &from[usize::try_from(at).expect("the index fits in usize")]
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
     assert!(left >= floor.min(healthy.len()), "{key}: {left} of {} left, {floor} needed", healthy.len());
 
     for id in stopped {
-        let task = state.task(id).expect("it stops what there is");
+        let task = state.task(id).expect("the plan stops only existing tasks");
         let is_over = task.deployment().is_none_or(|id| service.deployment(id).is_none());
         assert!(
             state.is_reachable(task) || task.is_queued() || is_over,
@@ -84,7 +84,7 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
 /// that daemon.
 fn check_daemon(state: &State, service: &Service, plan: &Plan) {
     for task in started(plan) {
-        let instance = state.instance(task.instance).expect("it is placed");
+        let instance = state.instance(task.instance).expect("the task is placed on an existing instance");
         assert!(instance.takes_tasks(), "{} on {instance:?}", service.key);
         let here =
             state.tasks_on(task.instance).filter(|other| other.service().as_ref() == Some(&service.key));
@@ -98,8 +98,8 @@ fn check_daemon(state: &State, service: &Service, plan: &Plan) {
 pub(crate) fn check_moves(state: &State, plan: &Plan) {
     for command in &plan.commands {
         let Command::StartTasks(start) = command else { panic!("moves only start: {command:?}") };
-        let key = start.tasks.first().and_then(Task::service).expect("it is a service's");
-        let service = state.service(&key).expect("it is there");
+        let key = start.tasks.first().and_then(Task::service).expect("only service tasks are rebalanced");
+        let service = state.service(&key).expect("the task's service exists");
         let tasks = state.tasks_of(&key).filter(|task| task.observed.last_status <= TaskStatus::Running);
         let ceiling = size(service.bounds.ceiling(service.desired_count));
         let reachable = tasks.filter(|task| state.is_reachable(task)).count();
@@ -142,7 +142,7 @@ fn stops(command: &Command) -> Option<Vec<berth_model::core::id::TaskId>> {
 }
 
 fn size(count: u32) -> usize {
-    usize::try_from(count).expect("it fits")
+    usize::try_from(count).expect("the count fits in usize")
 }
 
 fn is_healthy(state: &State, service: &Service, task: &Task, now: Timestamp, policy: &Policy) -> bool {
@@ -206,7 +206,7 @@ fn check_service(world: &World, service: &Service, messages: &[&String]) {
     for task in wanted {
         assert!(task.is_running() && world.state.is_reachable(task), "{task:?}");
         assert_eq!(task.deployment(), Some(only.id));
-        let agent = world.agents.get(&task.instance).expect("it runs somewhere");
+        let agent = world.agents.get(&task.instance).expect("the task's instance has an agent");
         assert!(agent.tasks.contains_key(&task.id), "no agent knows {task:?}");
     }
 }

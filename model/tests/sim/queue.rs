@@ -29,7 +29,7 @@ impl World {
         let scale = *self.dice.pick(&[1, 1, 1, 6]);
         let definition = self.define_larger("batch", fate, scale);
         let group = *self.dice.pick(&["family:batch", "night", "day"]);
-        let priority = i32::try_from(self.dice.below(3)).expect("it is small");
+        let priority = i32::try_from(self.dice.below(3)).expect("the priority fits in i32");
         let tasks = (0..1 + self.dice.below(4)).map(|_| {
             let id = self.dice.ids().number();
             let mut task = Task { created_at: self.now, ..fixture::task(id, 0, &definition, group) };

@@ -46,8 +46,8 @@ fn read(bytes: &[u8]) -> (Vec<Envelope>, Vec<String>) {
         let decoded = Envelope::decode(reader.get_ref());
         let entry: Result<Envelope, _> =
             serde_ignored::deserialize(&mut reader, |path| unknown.push(path.to_string()));
-        entry.expect("the entry can be read again for its unknown members");
-        entries.push(decoded.expect("this build reads what older ones wrote"));
+        entry.expect("the entry can be decoded again to collect its unknown fields");
+        entries.push(decoded.expect("this build can decode the entries of older builds"));
     }
     (entries, unknown)
 }

@@ -65,7 +65,7 @@ impl Notation {
     /// Formats `count` in the largest unit that divides it exactly.
     pub(super) fn render(&self, count: u64) -> String {
         let exact = self.units.iter().find(|(_, factor)| count.is_multiple_of(*factor));
-        let (unit, factor) = exact.expect("the last unit counts one");
+        let (unit, factor) = exact.expect("the smallest unit has the factor 1");
         format!("{}{unit}", count / factor)
     }
 

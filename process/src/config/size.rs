@@ -52,7 +52,7 @@ impl FromStr for NonZeroBytes {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         let bytes = NOTATION.parse(text)?;
-        Ok(Self::new(bytes).expect("the notation refuses zero"))
+        Ok(Self::new(bytes).expect("the parser rejects zero"))
     }
 }
 

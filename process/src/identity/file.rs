@@ -45,10 +45,7 @@ pub enum Error {
     },
     /// The file was written by a later release of Berth.
     #[error("{path} has version {found}; this Berth knows up to {VERSION}")]
-    Version {
-        path: PathBuf,
-        found: u32,
-    },
+    Version { path: PathBuf, found: u32 },
 }
 
 /// The fields that every identity file has: its format version and its kind.
@@ -81,7 +78,8 @@ pub(crate) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Resu
 
 pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T) -> Result<(), Error> {
     let document = Document { version: VERSION, kind, identity };
-    let mut text = serde_json::to_vec_pretty(&document).expect("strings and structs are JSON");
+    let mut text =
+        serde_json::to_vec_pretty(&document).expect("strings and structs always serialise to JSON");
     text.push(b'\n');
     replace(path, &text)
 }

@@ -99,7 +99,7 @@ async fn open(address: &str, tls: Option<&TlsConnector>) -> io::Result<BoxedIo> 
     let Some(tls) = tls else {
         return Ok(Box::new(stream));
     };
-    let name = ServerName::try_from(tls::SERVER_NAME).expect("a constant DNS name");
+    let name = ServerName::try_from(tls::SERVER_NAME).expect("the server name is a valid DNS name");
     Ok(Box::new(tls.connect(name, stream).await?))
 }
 

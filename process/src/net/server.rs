@@ -150,7 +150,7 @@ async fn accept(
     listen: &mut impl Listen,
     slots: &Arc<Semaphore>,
 ) -> io::Result<(BoxedIo, SocketAddr, OwnedSemaphorePermit)> {
-    let slot = Arc::clone(slots).acquire_owned().await.expect("never closed");
+    let slot = Arc::clone(slots).acquire_owned().await.expect("the semaphore is never closed");
     let (io, peer) = listen.accept().await?;
     Ok((io, peer, slot))
 }

@@ -44,7 +44,7 @@ impl Registry {
     /// Waits until no task is running. The count is read under the watch channel's lock, so no update is missed.
     pub(super) async fn emptied(&self) {
         let mut total = self.total.subscribe();
-        total.wait_for(|total| *total == 0).await.expect("the sender lives in self");
+        total.wait_for(|total| *total == 0).await.expect("self owns the sender");
     }
 
     pub(super) fn names(&self) -> Vec<String> {

@@ -47,10 +47,10 @@ mod tests {
         let _logged = capture();
         assert_eq!(traceparent(), None);
         let outer = info_span!("outer").entered();
-        let context = traceparent().expect("in a span");
+        let context = traceparent().expect("a span is entered");
         assert_eq!((context.len(), &context[..3], &context[52..]), (55, "00-", "-00"));
         let inner = info_span!("inner").entered();
-        let below = traceparent().expect("in a span");
+        let below = traceparent().expect("a span is entered");
         assert_eq!(trace_id(&below), trace_id(&context));
         assert_ne!(below, context);
         drop((inner, outer));
@@ -61,7 +61,7 @@ mod tests {
         let _logged = capture();
         let span = info_span!("request");
         set_parent(&span, REMOTE);
-        let context = span.in_scope(traceparent).expect("in a span");
+        let context = span.in_scope(traceparent).expect("a span is entered");
         assert_eq!(trace_id(&context), trace_id(REMOTE));
         assert_ne!(context, REMOTE, "the span has an id of its own");
         assert!(context.ends_with("-01"), "{context}");

@@ -31,7 +31,7 @@ pub fn capture() -> Captured {
         tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_writer(move || sink.clone());
     let subscriber = tracing_subscriber::registry()
         .with(super::spans(&super::unexported()))
-        .with(log.with_filter(super::filter(FILTER).expect("it is valid")));
+        .with(log.with_filter(super::filter(FILTER).expect("the filter is a valid constant")));
     Captured { written, _default: tracing::subscriber::set_default(subscriber) }
 }
 

@@ -51,14 +51,14 @@ impl HostKey {
 
     /// Returns a signed token for `key_id`, valid for `ttl` from `now_unix_ms`.
     pub fn sign(&self, key_id: &str, now_unix_ms: i64, ttl: Duration) -> String {
-        let claims =
-            serde_json::to_vec(&claims(key_id, now_unix_ms, ttl)).expect("strings and numbers are JSON");
+        let claims = serde_json::to_vec(&claims(key_id, now_unix_ms, ttl))
+            .expect("strings and numbers always serialise to JSON");
         let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(HEADER), URL_SAFE_NO_PAD.encode(claims));
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(self.pair().sign(signed.as_bytes())))
     }
 
     fn pair(&self) -> Ed25519KeyPair {
-        Ed25519KeyPair::from_seed_unchecked(&self.0).expect("any 32 bytes are a seed")
+        Ed25519KeyPair::from_seed_unchecked(&self.0).expect("any 32 bytes are a valid seed")
     }
 }
 

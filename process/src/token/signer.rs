@@ -135,7 +135,7 @@ impl Current {
             Key::Host(key) => key.sign(&self.access_key_id, now_unix_ms, LIFE),
         };
         let mut header: MetadataValue<Ascii> =
-            format!("{SCHEME}{token}").parse().expect("a JWT is made of letters, digits and dots");
+            format!("{SCHEME}{token}").parse().expect("a JWT contains only printable ASCII");
         header.set_sensitive(true);
         header
     }

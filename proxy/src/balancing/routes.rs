@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn who_may_connect_is_told_by_both_ends() {
-        let peer = |text: &str| SocketAddr::new(text.parse().expect("an address"), 1);
+        let peer = |text: &str| SocketAddr::new(text.parse().expect("the address is valid"), 1);
         let listener = |is_internal, sources: Option<&[&str]>| {
             let told = wire::Listener {
                 port: 80,
@@ -339,17 +339,22 @@ mod tests {
                 ..wire::Listener::default()
             };
             Arc::into_inner(Routes::default().listener(&Arc::new(told), &[], &Routes::default()))
-                .expect("it is new")
+                .expect("the new listener has no other references")
         };
-        let (public, private): (IpAddr, IpAddr) =
-            ("203.0.113.1".parse().expect("one"), "100.65.0.1".parse().expect("one"));
+        let (public, private): (IpAddr, IpAddr) = (
+            "203.0.113.1".parse().expect("the address is valid"),
+            "100.65.0.1".parse().expect("the address is valid"),
+        );
         assert!(listener(false, None).lets_in(peer("1.2.3.4"), public));
         assert!(!listener(true, None).lets_in(peer("1.2.3.4"), public));
         assert!(listener(true, None).lets_in(peer("1.2.3.4"), private));
         let restricted = listener(false, Some(&["10.0.0.0/8"]));
         assert!(restricted.lets_in(peer("10.1.1.1"), public) && !restricted.lets_in(peer("1.2.3.4"), public));
         assert!(!listener(false, Some(&[])).lets_in(peer("10.1.1.1"), public), "nobody may");
-        let barred = Listener { barred: vec![Block::parse("10.1.1.1/32").expect("one")], ..restricted };
+        let barred = Listener {
+            barred: vec![Block::parse("10.1.1.1/32").expect("the CIDR block is valid")],
+            ..restricted
+        };
         assert!(barred.lets_in(peer("10.1.1.2"), public) && !barred.lets_in(peer("10.1.1.1"), public));
     }
 
@@ -365,7 +370,7 @@ mod tests {
         let table = wire::Table { listeners: all, ..wire::Table::default() };
         let routes = Routes::new(&Parts::of(&table), BTreeMap::new(), &Routes::default());
         let found = |text: &str| {
-            let found = routes.find(text.parse().expect("a socket"));
+            let found = routes.find(text.parse().expect("the socket address is valid"));
             found.map_or(0, |listener| listener.idle_timeout().as_secs())
         };
         assert_eq!([found("10.9.9.9:80"), found("10.0.0.1:80"), found("10.0.0.2:443")], [1, 2, 3]);
@@ -387,7 +392,9 @@ mod tests {
         let first = Routes::new(&Parts::of(&table), BTreeMap::new(), &Routes::default());
         table.listeners[0].is_internal = true;
         let second = Routes::new(&Parts::of(&table), BTreeMap::new(), &first);
-        let matcher = |routes: &Routes| Arc::clone(&routes.find(anywhere(80)).expect("one").rules[0].matcher);
+        let matcher = |routes: &Routes| {
+            Arc::clone(&routes.find(anywhere(80)).expect("port 80 has a listener").rules[0].matcher)
+        };
         assert!(Arc::ptr_eq(&matcher(&first), &matcher(&second)));
     }
 }

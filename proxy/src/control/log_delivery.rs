@@ -178,7 +178,7 @@ mod tests {
         for text in ["1", "2", "3"] {
             lines.write("b", 7, text.to_owned());
         }
-        let (balancer, taken) = lines.take().expect("some");
+        let (balancer, taken) = lines.take().expect("lines are buffered");
         assert_eq!((taken.len(), lines.is_empty()), (3, true));
         lines.write("b", 8, "4".to_owned());
         lines.put_back(balancer, taken);

@@ -67,7 +67,9 @@ pub fn relay(request: &[u8], response: &[u8], read_size: u8) -> bool {
     assert_eq!(Escaper::default().feed(request), None);
     let script = (response, usize::from(read_size) + 1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("it needs no resources").block_on(Box::pin(compare(request, parsed, script)));
+    runtime
+        .expect("a runtime without I/O always builds")
+        .block_on(Box::pin(compare(request, parsed, script)));
     true
 }
 
@@ -125,11 +127,11 @@ async fn through_relay(request: head::Request, script: Script<'_>) -> (Vec<u8>, 
 
 async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>, After) {
     let (near, mut client) = duplex(BUFFER_BYTES);
-    client.write_all(request).await.expect("it fits");
+    client.write_all(request).await.expect("the request fits into the buffer");
     let serving = async move |connection| {
         let connection = Mutex::new(Some(connection));
         let service = service_fn(|request: Request<Incoming>| {
-            let connection = connection.lock().take().expect("hyper finds one request");
+            let connection = connection.lock().take().expect("hyper parses exactly one request");
             async move {
                 let (head, body) = request.into_parts();
                 forward(connection, &head, &Spelling::default(), Upload::Streamed(body)).await.ok_or("failed")
@@ -148,7 +150,7 @@ async fn forward(
     spelling: &Spelling,
     body: Upload,
 ) -> Option<Response<Download>> {
-    let at = "10.0.0.1:8080".parse().expect("an address");
+    let at = "10.0.0.1:8080".parse().expect("the address is valid");
     let origin = Origin { at, peer: at.into(), is_secure: false };
     let to = (Protocol::Http1, Scheme::HTTP);
     let head = headers::to_target(head, origin, &HttpSettings::default(), &Matcher::default(), to).ok()?;
@@ -179,7 +181,8 @@ async fn with_target<T>(
         if sender == Sender::Relay {
             return run(Connection::Direct(Box::new(near))).await;
         }
-        let (sender, driver) = upstream::http1_builder().handshake(TokioIo::new(near)).await.expect("no I/O");
+        let (sender, driver) =
+            upstream::http1_builder().handshake(TokioIo::new(near)).await.expect("the handshake does no I/O");
         let driver = pin!(async {
             let _ = driver.with_upgrades().await;
             std::future::pending::<Infallible>().await
@@ -221,8 +224,8 @@ fn message(bytes: &[u8]) -> Option<Message> {
     let mut body = Bytes::copy_from_slice(&rest[length..]);
     if fields.iter().any(|field| field.name.eq_ignore_ascii_case("transfer-encoding")) {
         let (mut decoder, mut data) = (Decoder::new(Framing::Chunked), Vec::new());
-        while let Some(frame) = decoder.next(&mut body).expect("valid chunks") {
-            data.extend(frame.into_data().expect("no trailers"));
+        while let Some(frame) = decoder.next(&mut body).expect("the chunks are valid") {
+            data.extend(frame.into_data().expect("the body has no trailers"));
         }
         assert!(decoder.is_done() && body.is_empty());
         body = data.into();

@@ -211,20 +211,20 @@ impl Record {
         let received = self.received.load(Ordering::Relaxed);
         let own_status = if self.status == 0 { "460".to_owned() } else { self.status.to_string() };
         write!(line, " {} {own_status} {status} {received} {}", times.join(" "), self.sent)
-            .expect("a string takes everything");
+            .expect("writing to a String cannot fail");
         for quoted in [&self.request, &self.agent] {
             line.push_str(&quote(quoted));
         }
         write!(line, " {} {} {group}", or_nothing(visit.cipher), or_nothing(visit.protocol))
-            .expect("a string takes everything");
+            .expect("writing to a String cannot fail");
         for quoted in [&self.trace, &visit.host, &visit.certificate] {
             line.push_str(&quote(quoted));
         }
-        write!(line, " {priority} {}", time(self.began.1)).expect("a string takes everything");
+        write!(line, " {priority} {}", time(self.began.1)).expect("writing to a String cannot fail");
         for quoted in [action, &self.redirect, "", &target, &status, "", ""] {
             line.push_str(&quote(quoted));
         }
-        write!(line, " TID_{:032x}", visit.id).expect("a string takes everything");
+        write!(line, " TID_{:032x}", visit.id).expect("writing to a String cannot fail");
         line
     }
 }
@@ -246,7 +246,7 @@ fn quote(text: &str) -> String {
     for byte in or_nothing(text).bytes() {
         match byte {
             b'"' | b'\\' | ..=0x1f | 0x7f.. => {
-                write!(quoted, "\\x{byte:02X}").expect("a string takes everything");
+                write!(quoted, "\\x{byte:02X}").expect("writing to a String cannot fail");
             }
             plain => quoted.push(char::from(plain)),
         }
@@ -282,14 +282,15 @@ mod tests {
     #[test]
     fn a_line_has_the_fields_that_tools_expect_and_clients_cannot_add_any() {
         let traffic = Traffic::new(Shutdown::new(), Threads::default(), Sockets::default());
-        let agent = HeaderValue::from_bytes(b"x\" y\\\xc3\xa4").expect("servers take it");
+        let agent = HeaderValue::from_bytes(b"x\" y\\\xc3\xa4").expect("the header value is valid");
         let request = Request::get("/a\"b").header("Host", "shop:80").header(USER_AGENT, agent);
-        let head = request.body(()).expect("a request").into_parts().0;
-        let peer = "192.0.2.7:5000".parse().expect("an address");
-        let origin = Origin { at: "10.0.0.1:8080".parse().expect("one"), peer, is_secure: false };
+        let head = request.body(()).expect("the request is valid").into_parts().0;
+        let peer = "192.0.2.7:5000".parse().expect("the address is valid");
+        let origin =
+            Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
         let arn = Arc::from("arn:aws:elasticloadbalancing:r:0:loadbalancer/app/shop/0123");
         let mut record = Record::begin(&traffic, &arn, (origin, Arc::default()), &head);
-        record.answered(&Response::builder().status(503).body(()).expect("a response"));
+        record.answered(&Response::builder().status(503).body(()).expect("the response is valid"));
         let line = record.line(1_700_000_000_001);
         let begins = "http 2023-11-14T22:13:20.001000Z app/shop/0123 192.0.2.7:5000 - -1 -1 -1 503 - ";
         assert!(line.starts_with(begins), "{line}");

@@ -24,7 +24,7 @@ const BYTES: usize = 16;
 pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
     let signature = sign(&Key::new(HMAC_SHA256, key), parts.join("\n").as_bytes());
     signature.as_ref()[..BYTES].iter().fold(String::with_capacity(BYTES * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes everything");
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
         text
     })
 }

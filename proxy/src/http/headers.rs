@@ -300,9 +300,10 @@ mod tests {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let (parts, ()) = request.body(()).expect("a request").into_parts();
-        let peer = "192.0.2.7:5000".parse().expect("an address");
-        let origin = Origin { at: "10.0.0.1:8080".parse().expect("one"), peer, is_secure: false };
+        let (parts, ()) = request.body(()).expect("the request is valid").into_parts();
+        let peer = "192.0.2.7:5000".parse().expect("the address is valid");
+        let origin =
+            Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
         to_target(&parts, origin, settings, &Matcher::default(), (Protocol::Http1, Scheme::HTTP))
     }
 
@@ -319,7 +320,7 @@ mod tests {
             ("te", "gzip"),
             ("cookie", "a=b"),
         ];
-        let parts = sent(&given, "/path?q=1").expect("forwarded");
+        let parts = sent(&given, "/path?q=1").expect("the request is forwarded");
         let mut names: Vec<_> = parts.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         assert_eq!(names, ["cookie", "host", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"]);
@@ -329,7 +330,7 @@ mod tests {
     #[test]
     fn the_way_of_a_request_is_told_and_has_an_end() {
         let given = [("x-forwarded-for", "198.51.100.1")];
-        let parts = sent(&given, "http://shop.example/").expect("forwarded");
+        let parts = sent(&given, "http://shop.example/").expect("the request is forwarded");
         assert_eq!(parts.headers[FORWARDED_FOR], "198.51.100.1, 192.0.2.7");
         assert_eq!(parts.headers[header::HOST], "shop.example:8080");
         let long = ["10.0.0.1"; HOPS].join(", ");
@@ -337,8 +338,8 @@ mod tests {
         let way = |mode: ForwardedFor, tells_client_port| {
             let settings =
                 HttpSettings { forwarded_for: mode.into(), tells_client_port, ..HttpSettings::default() };
-            let parts = sent_by(&given, "/", &settings).expect("forwarded");
-            parts.headers.get(FORWARDED_FOR).map(|way| way.to_str().expect("text").to_owned())
+            let parts = sent_by(&given, "/", &settings).expect("the request is forwarded");
+            parts.headers.get(FORWARDED_FOR).map(|way| way.to_str().expect("the header is ASCII").to_owned())
         };
         assert_eq!(way(ForwardedFor::Append, true).as_deref(), Some("198.51.100.1, 192.0.2.7:5000"));
         assert_eq!(way(ForwardedFor::Preserve, false).as_deref(), Some("198.51.100.1"));
@@ -348,15 +349,19 @@ mod tests {
     #[test]
     fn an_upgrade_is_asked_for_in_two_places() {
         let both = [("connection", "Upgrade"), ("upgrade", "websocket")];
-        assert_eq!(sent(&both, "/").expect("forwarded").headers[header::UPGRADE], "websocket");
-        assert!(!sent(&both[1..], "/").expect("forwarded").headers.contains_key(header::UPGRADE));
+        assert_eq!(sent(&both, "/").expect("the request is forwarded").headers[header::UPGRADE], "websocket");
+        assert!(
+            !sent(&both[1..], "/").expect("the request is forwarded").headers.contains_key(header::UPGRADE)
+        );
     }
 
     #[test]
     fn a_host_names_the_port_where_it_has_to() {
         let host = |given: &str, keeps_host| {
             let settings = HttpSettings { keeps_host, ..HttpSettings::default() };
-            sent_by(&[("host", given)], "/", &settings).expect("forwarded").headers[header::HOST].clone()
+            sent_by(&[("host", given)], "/", &settings).expect("the request is forwarded").headers
+                [header::HOST]
+                .clone()
         };
         assert_eq!(host("shop", false), "shop:8080");
         assert_eq!(host("shop:8080", false), "shop:8080");
@@ -373,8 +378,9 @@ mod tests {
     fn odd_headers_are_left_out_where_that_is_wanted() {
         let given = [("x_user", "1"), ("x-user", "2")];
         let settings = HttpSettings { drops_invalid_headers: true, ..HttpSettings::default() };
-        let count =
-            |settings: &HttpSettings| sent_by(&given, "/", settings).expect("forwarded").headers.len();
+        let count = |settings: &HttpSettings| {
+            sent_by(&given, "/", settings).expect("the request is forwarded").headers.len()
+        };
         assert_eq!((count(&HttpSettings::default()), count(&settings)), (6, 5));
     }
 
@@ -384,7 +390,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.extend(given.map(|text| (TRACE, HeaderValue::from_static(text))));
             trace(&mut headers, &Clock::system(), &Entropy::seeded(1));
-            headers[TRACE].to_str().expect("text").to_owned()
+            headers[TRACE].to_str().expect("the header is ASCII").to_owned()
         };
         let own = traced(None);
         assert!(own.starts_with("Root=1-") && own.len() == "Root=1-".len() + 8 + 1 + 24, "{own}");

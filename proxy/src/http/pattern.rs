@@ -88,7 +88,7 @@ pub(crate) fn replacement(text: &str) -> String {
     while let Some(char) = chars.next() {
         match (char, chars.peek()) {
             ('$', Some(digit)) if digit.is_ascii_digit() => {
-                write!(read, "${{{digit}}}").expect("a string takes everything");
+                write!(read, "${{{digit}}}").expect("writing to a String cannot fail");
                 chars.next();
             }
             ('$', _) => read.push_str("$$"),
@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn a_group_ends_with_its_digit() {
         let rewritten = |expression: &str, with: &str, text: &str| {
-            let read = Regex::new(expression).expect("an expression");
+            let read = Regex::new(expression).expect("the regex is valid");
             let after = read.replace(text.as_bytes(), replacement(with).as_bytes()).into_owned();
-            String::from_utf8(after).expect("text")
+            String::from_utf8(after).expect("the result is UTF-8")
         };
         assert_eq!(rewritten("^/v1/(.*)", "/api_$1_x", "/v1/a"), "/api_a_x");
         assert_eq!(rewritten("^/", "/$", "/a"), "/$a");
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_block_has_its_addresses() {
         let has = |block: &str, address: &str| {
-            Block::parse(block).is_some_and(|block| block.has(address.parse().expect("an address")))
+            Block::parse(block).is_some_and(|block| block.has(address.parse().expect("the address is valid")))
         };
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.0"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("1.2.3.4/32", "1.2.3.4") && !has("1.2.3.4/32", "1.2.3.5"));

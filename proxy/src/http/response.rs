@@ -273,10 +273,11 @@ mod tests {
             };
             change(&mut to);
             let request = Request::get("/a/b?c=d").header("Host", "shop.example:8080").body(());
-            let peer = "192.0.2.7:5000".parse().expect("an address");
-            let origin = Origin { at: "10.0.0.1:8080".parse().expect("one"), peer, is_secure: false };
-            let response = redirect(&to, &request.expect("a request").into_parts().0, origin);
-            response.headers()[LOCATION].to_str().expect("text").to_owned()
+            let peer = "192.0.2.7:5000".parse().expect("the address is valid");
+            let origin =
+                Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
+            let response = redirect(&to, &request.expect("the request is valid").into_parts().0, origin);
+            response.headers()[LOCATION].to_str().expect("the header is ASCII").to_owned()
         };
         let secure = to(|to| (to.protocol, to.port) = ("HTTPS".into(), "443".into()));
         assert_eq!(secure, "https://shop.example:443/a/b?c=d");

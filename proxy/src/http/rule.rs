@@ -249,12 +249,12 @@ mod tests {
 
     fn head(uri: &str) -> Parts {
         let request = Request::get(uri).header("Host", "Shop.Example:8080").header("X-Kind", "Beta");
-        request.body(()).expect("a request").into_parts().0
+        request.body(()).expect("the request is valid").into_parts().0
     }
 
     #[test]
     fn a_rule_is_about_requests_for_which_all_conditions_hold() {
-        let peer: IpAddr = "10.1.2.3".parse().expect("an address");
+        let peer: IpAddr = "10.1.2.3".parse().expect("the address is valid");
         let rows = [
             (condition(Part::Host, "", &["shop.example"]), true),
             (condition(Part::Host, "", &["*.example"]), true),
@@ -297,6 +297,6 @@ mod tests {
             matcher.rewrite(&mut head).map(|()| (head.uri.to_string(), host(&head).to_vec()))
         };
         assert_eq!(rewritten("/v1/a?b=c"), Some(("/a?b=c".to_owned(), b"internal.Example".to_vec())));
-        assert_eq!(rewritten("/v2/a").expect("left").0, "/v2/a");
+        assert_eq!(rewritten("/v2/a").expect("an unmatched request stays valid").0, "/v2/a");
     }
 }

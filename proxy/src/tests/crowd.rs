@@ -12,8 +12,8 @@ const CROWD: usize = 100;
 /// Returns whether a client that sends endless headers is disconnected before it has sent four times the header size
 /// limit.
 fn is_sent_off(port: u16) -> bool {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
+    stream.set_read_timeout(Some(PATIENCE)).expect("the read timeout is valid");
     let begun = stream.write_all(b"GET / HTTP/1.1\r\nHost: shop\r\n");
     let header = format!("X: {}\r\n", "a".repeat(1_000));
     let refused = (0..HEAD_BYTES * 4 / header.len()).any(|_| stream.write_all(header.as_bytes()).is_err());
@@ -33,16 +33,18 @@ async fn nobody_waits_for_those_who_never_come_to_the_end() {
         "POST / HTTP/1.1\r\nHost: shop\r\nContent-Length: 9\r\n\r\nslow",
     ];
     let begin = move |number: usize| {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-        stream.write_all(beginnings[number % beginnings.len()].as_bytes()).expect("sent");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
+        stream
+            .write_all(beginnings[number % beginnings.len()].as_bytes())
+            .expect("the partial request is sent");
         stream
     };
     let crowd = tokio::task::spawn_blocking(move || (0..CROWD).map(begin).collect::<Vec<_>>());
-    let crowd = crowd.await.expect("no panic");
+    let crowd = crowd.await.expect("the clients do not panic");
     let cut = tokio::task::spawn_blocking(move || (0..10).all(|_| is_sent_off(port)));
-    assert!(cut.await.expect("no panic"), "a head may go on for ever");
+    assert!(cut.await.expect("the clients do not panic"), "a head may go on for ever");
     let answers = ask(port, &[GET, GET]).await;
     assert!(answers.iter().all(|answer| answer.ends_with("well")), "{answers:?}");
     drop(crowd);
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }

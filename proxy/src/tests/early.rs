@@ -14,7 +14,7 @@ const HEADERS: u8 = 1;
 
 /// Builds an HTTP/2 frame: the length, type, flags and stream id, followed by the payload.
 fn frame(kind: u8, flags: u8, stream: [u8; 4], payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).expect("it is short").to_be_bytes();
+    let length = u32::try_from(payload.len()).expect("the payload is short").to_be_bytes();
     [&length[1..], &[kind, flags], &stream, payload].concat()
 }
 
@@ -26,7 +26,7 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
         let mut head = [0; 9];
         stream.read_exact(&mut head)?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
-        stream.read_exact(&mut vec![0; usize::try_from(length).expect("it is short")])?;
+        stream.read_exact(&mut vec![0; usize::try_from(length).expect("a frame length fits into usize")])?;
         let id = [head[5], head[6], head[7], head[8]];
         match (head[3], head[4]) {
             // Acknowledge a SETTINGS frame.
@@ -44,8 +44,8 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_answer_is_heard_although_its_target_reads_no_more() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
+    let address = listener.local_addr().expect("the listener is bound");
     let server = Server { address, requests: Arc::default(), closed: Arc::default() };
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -55,21 +55,21 @@ async fn a_whole_answer_is_heard_although_its_target_reads_no_more() {
     let (_traffic, port, shutdown) = start_with(|port| {
         let mut table = table(port, &[&server]);
         table.target_groups[0].protocol = Protocol::Http2.into();
-        let check = table.target_groups[0].health_check.as_mut().expect("one");
+        let check = table.target_groups[0].health_check.as_mut().expect("the group has a health check");
         check.protocol = Protocol::Http2.into();
         table
     })
     .await;
     let asking = move || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
         let head = "POST /a HTTP/1.1\r\nHost: shop\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nbegin\r\n";
-        stream.write_all(head.as_bytes()).expect("sent");
-        let head = read(&mut stream).expect("an answer").to_lowercase();
+        stream.write_all(head.as_bytes()).expect("the request is sent");
+        let head = read(&mut stream).expect("the proxy responds").to_lowercase();
         let mut chunk = [0; 8];
-        stream.read_exact(&mut chunk).expect("its body");
+        stream.read_exact(&mut chunk).expect("the response has a body");
         (head, chunk)
     };
-    let (head, chunk) = tokio::task::spawn_blocking(asking).await.expect("no panic");
+    let (head, chunk) = tokio::task::spawn_blocking(asking).await.expect("the client does not panic");
     assert!(head.starts_with("http/1.1 200") && head.contains("chunked"), "{head}");
     assert_eq!(&chunk, b"5\r\nwhole");
     shutdown.trigger();

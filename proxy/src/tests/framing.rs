@@ -12,9 +12,9 @@ use super::{PATIENCE, Server, start};
 
 /// Starts a server that records all bytes it receives, and responds once the client pauses.
 fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let heard = Arc::new(Mutex::new(Vec::new()));
-    let address = listener.local_addr().expect("bound");
+    let address = listener.local_addr().expect("the listener is bound");
     let server = Server { address, requests: Arc::default(), closed: Arc::default() };
     let kept = Arc::clone(&heard);
     std::thread::spawn(move || {
@@ -23,7 +23,7 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
             std::thread::spawn(move || {
                 // Wait for the first byte before starting the read timeout that marks the end of the request.
                 let _ = stream.peek(&mut [0]);
-                stream.set_read_timeout(Some(Duration::from_millis(100))).expect("set");
+                stream.set_read_timeout(Some(Duration::from_millis(100))).expect("the read timeout is valid");
                 let (mut text, mut buffer) = (Vec::new(), [0; 4_096]);
                 while let Ok(length @ 1..) = stream.read(&mut buffer) {
                     text.extend_from_slice(&buffer[..length]);
@@ -42,9 +42,9 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
 
 /// Sends a request and returns the status of the first response.
 fn ask(port: u16, request: &str) -> u16 {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
-    stream.write_all(request.as_bytes()).expect("sent");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
+    stream.set_read_timeout(Some(PATIENCE)).expect("the read timeout is valid");
+    stream.write_all(request.as_bytes()).expect("the request is sent");
     let mut answer = [0; 12];
     let read = stream.read_exact(&mut answer);
     let status = std::str::from_utf8(&answer[9..]).ok().and_then(|text| text.parse().ok());
@@ -72,7 +72,9 @@ async fn what_could_be_two_requests_is_refused_or_made_one() {
     ];
     for rest in refused {
         let (request, before) = (format!("{head}{rest}"), heard.lock().len());
-        let status = tokio::task::spawn_blocking(move || ask(port, &request)).await.expect("no panic");
+        let status = tokio::task::spawn_blocking(move || ask(port, &request))
+            .await
+            .expect("the client does not panic");
         assert!((400..500).contains(&status), "{rest:?} is answered with {status}");
         assert_eq!(heard.lock().len(), before, "{rest:?} reaches a target");
     }
@@ -84,11 +86,13 @@ async fn what_could_be_two_requests_is_refused_or_made_one() {
     ];
     for (rest, framing) in made_one {
         let request = format!("{head}{rest}");
-        let status = tokio::task::spawn_blocking(move || ask(port, &request)).await.expect("no panic");
+        let status = tokio::task::spawn_blocking(move || ask(port, &request))
+            .await
+            .expect("the client does not panic");
         assert_eq!(status, 200, "{rest:?}");
-        let text = heard.lock().pop().expect("it came");
+        let text = heard.lock().pop().expect("the request reached the target");
         let framings = text.matches("content-length:").count() + text.matches("transfer-encoding:").count();
         assert!(framings == 1 && text.contains(framing), "{rest:?} becomes {text:?}");
     }
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");
 }

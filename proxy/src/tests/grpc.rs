@@ -25,8 +25,8 @@ const HOST: &str = "calls.example";
 async fn serve(scope: &Shutdown) -> SocketAddr {
     let (reporter, service) = tonic_health::server::health_reporter();
     reporter.set_service_status("shop", tonic_health::ServingStatus::Serving).await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("bound");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a loopback port is free");
+    let address = listener.local_addr().expect("the listener is bound");
     let end = scope.token().clone().cancelled_owned();
     let server = Server::builder()
         .add_service(service)
@@ -76,7 +76,10 @@ fn table(port: u16, target: SocketAddr, certificate: wire::Certificate) -> wire:
 async fn a_call_ends_as_its_target_ends_it() {
     let shutdown = Shutdown::new();
     let target = serve(&shutdown).await;
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = TcpListener::bind("127.0.0.1:0")
+        .and_then(|free| free.local_addr())
+        .expect("a loopback port is free")
+        .port();
     let certificate = made("a", &[HOST]);
     let traffic = Traffic::new(shutdown.child(), Threads::default(), Sockets::default());
     traffic.serve(&table(port, target, certificate.clone()));
@@ -88,18 +91,26 @@ async fn a_call_ends_as_its_target_ends_it() {
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&certificate.chain_pem))
         .domain_name(HOST);
-    let channel = Channel::from_shared(format!("https://127.0.0.1:{port}")).expect("an address");
-    let channel = channel.tls_config(tls).expect("TLS").connect().await.expect("a connection");
+    let channel = Channel::from_shared(format!("https://127.0.0.1:{port}")).expect("the URL is valid");
+    let channel = channel
+        .tls_config(tls)
+        .expect("the TLS configuration is valid")
+        .connect()
+        .await
+        .expect("the client connects");
     let mut client = HealthClient::new(channel);
     let ask = |service: &str| HealthCheckRequest { service: service.to_owned() };
 
-    let answer = client.check(ask("shop")).await.expect("an answer").into_inner();
+    let answer = client.check(ask("shop")).await.expect("the call succeeds").into_inner();
     assert_eq!(answer.status(), ServingStatus::Serving);
     // A gRPC error is a response with trailers and no body.
-    assert_eq!(client.check(ask("other")).await.expect_err("refused").code(), Code::NotFound);
+    assert_eq!(client.check(ask("other")).await.expect_err("the service is unknown").code(), Code::NotFound);
     // An open stream survives a change of the routing table.
-    let mut stream = client.watch(ask("shop")).await.expect("a stream").into_inner();
-    assert_eq!(stream.message().await.expect("open").expect("one").status(), ServingStatus::Serving);
+    let mut stream = client.watch(ask("shop")).await.expect("the stream opens").into_inner();
+    assert_eq!(
+        stream.message().await.expect("the stream does not fail").expect("the stream has a message").status(),
+        ServingStatus::Serving
+    );
     traffic.serve(&table(port, serve(&shutdown).await, certificate));
     assert!(
         tokio::time::timeout(std::time::Duration::from_millis(200), stream.message()).await.is_err(),
@@ -107,5 +118,5 @@ async fn a_call_ends_as_its_target_ends_it() {
     );
     drop(stream);
     drop(client);
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
 }

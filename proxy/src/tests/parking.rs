@@ -10,25 +10,27 @@ use crate::limits::QUIET;
 async fn a_pause_changes_nothing_wherever_it_is() {
     let server = Server::start(|request| ok(request.rsplit("\r\n").next().unwrap_or_default()));
     let (_traffic, port, shutdown) = start(&[&server]).await;
-    let connect = || TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+    let connect = || TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
     // The client pauses between two requests, within a request head, and within a body.
     let cuts = [GET.len(), GET.len() + 9, GET.len() + POST.len() - 2];
     let said = format!("{GET}{POST}");
     let mut streams = cuts.map(|cut| {
         let mut stream = connect();
-        stream.write_all(GET.as_bytes()).expect("sent");
+        stream.write_all(GET.as_bytes()).expect("the write succeeds");
         assert!(read(&mut stream).is_some());
-        stream.write_all(&said.as_bytes()[GET.len()..cut]).expect("sent");
+        stream.write_all(&said.as_bytes()[GET.len()..cut]).expect("the write succeeds");
         stream
     });
-    tokio::task::spawn_blocking(|| std::thread::park_timeout(QUIET * 2)).await.expect("no panic");
+    tokio::task::spawn_blocking(|| std::thread::park_timeout(QUIET * 2))
+        .await
+        .expect("the sleep does not panic");
     for (stream, cut) in streams.iter_mut().zip(cuts) {
         for rest in [&said[cut..], POST, GET] {
-            stream.write_all(rest.as_bytes()).expect("sent");
-            let answer = read(stream).expect("an answer");
+            stream.write_all(rest.as_bytes()).expect("the write succeeds");
+            let answer = read(stream).expect("the proxy responds");
             assert!(answer.ends_with(if rest == GET { "\r\n\r\n" } else { "buy!" }), "{cut}: {answer}");
         }
     }
     drop(streams);
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
 }

@@ -22,10 +22,15 @@ fn proof(port: u16, authority: &Authority, own: Certificate) -> wire::Passage {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_proxies_get_in_and_only_to_targets() {
     let (server, other) = (Server::start(|_| ok("mine")), Server::start(|_| ok("not yours")));
-    let authority = Authority::generate("a cluster").expect("an authority");
-    let free = || TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let authority = Authority::generate("a cluster").expect("the CA is generated");
+    let free = || {
+        TcpListener::bind("127.0.0.1:0")
+            .and_then(|free| free.local_addr())
+            .expect("a loopback port is free")
+            .port()
+    };
     let (entrance, passed_on) = (free(), free());
-    let own = proof(entrance, &authority, authority.issue_for_proxy().expect("a certificate"));
+    let own = proof(entrance, &authority, authority.issue_for_proxy().expect("the CA issues a certificate"));
     let made = |port| {
         let mut table = table(port, &[&server]);
         let listener =
@@ -51,15 +56,15 @@ async fn only_proxies_get_in_and_only_to_targets() {
         passage.set(Some(proof));
         passage.enter(Ipv4Addr::LOCALHOST, target, Duration::from_secs(1)).await.map(drop)
     };
-    enter(&own, server.address).await.expect("a proxy gets in");
-    enter(&own, other.address).await.expect_err("but to nobody who is no target");
-    let controller = proof(entrance, &authority, authority.issue(&[]).expect("a certificate"));
-    enter(&controller, server.address).await.expect_err("a controller is no proxy");
-    let foreign = Authority::generate("another cluster").expect("an authority");
+    enter(&own, server.address).await.expect("a proxy is admitted");
+    enter(&own, other.address).await.expect_err("an address that is not a target is rejected");
+    let controller = proof(entrance, &authority, authority.issue(&[]).expect("the CA issues a certificate"));
+    enter(&controller, server.address).await.expect_err("a controller's certificate is rejected");
+    let foreign = Authority::generate("another cluster").expect("the CA is generated");
     let stranger = wire::Passage {
         authority_pem: authority.certificate_pem.clone(),
-        ..proof(entrance, &foreign, foreign.issue_for_proxy().expect("a certificate"))
+        ..proof(entrance, &foreign, foreign.issue_for_proxy().expect("the CA issues a certificate"))
     };
-    enter(&stranger, server.address).await.expect_err("nor is who has the certificate of another cluster");
+    enter(&stranger, server.address).await.expect_err("a certificate from another CA is rejected");
     assert_eq!(other.count(), 0);
 }

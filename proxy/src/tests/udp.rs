@@ -16,18 +16,18 @@ use crate::transport::socket_store::Sockets;
 /// health checks.
 fn serve(name: &'static str) -> SocketAddr {
     let (socket, listener) = loop {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
         // The same port number may already be in use for UDP.
-        if let Ok(socket) = UdpSocket::bind(listener.local_addr().expect("bound")) {
+        if let Ok(socket) = UdpSocket::bind(listener.local_addr().expect("the listener is bound")) {
             break (socket, listener);
         }
     };
-    let address = listener.local_addr().expect("bound");
+    let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || listener.incoming().for_each(drop));
     thread::spawn(move || {
         let mut buffer = [0; 100];
         while let Ok((_, client)) = socket.recv_from(&mut buffer) {
-            socket.send_to(name.as_bytes(), client).expect("sent");
+            socket.send_to(name.as_bytes(), client).expect("the reply is sent");
         }
     });
     address
@@ -57,9 +57,9 @@ fn table(port: u16, targets: &[SocketAddr]) -> wire::Table {
 
 /// Creates a UDP socket that is connected to `asked`, and so receives packets only from that address.
 fn client(asked: SocketAddr) -> UdpSocket {
-    let client = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    client.connect(asked).expect("connected");
-    client.set_read_timeout(Some(PATIENCE / 100)).expect("set");
+    let client = UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
+    client.connect(asked).expect("the socket connects");
+    client.set_read_timeout(Some(PATIENCE / 100)).expect("the timeout is not zero");
     client
 }
 
@@ -73,7 +73,10 @@ fn ask(client: &UdpSocket) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_asked() {
     let (first, second) = (serve("first"), serve("second"));
-    let port = UdpSocket::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = UdpSocket::bind("127.0.0.1:0")
+        .and_then(|free| free.local_addr())
+        .expect("a loopback port is free")
+        .port();
     let shutdown = Shutdown::new();
     let traffic = Traffic::new(shutdown.child(), Threads::default(), Sockets::default());
     traffic.serve(&table(port, &[first, second]));
@@ -86,12 +89,12 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
     until(|| ask(&client(asked)).is_some()).await;
     let client_of = |name: &str| {
         let find = || Some(client(asked)).filter(|client| ask(client).as_deref() == Some(name));
-        (0..100).find_map(|_| find()).expect("both get clients")
+        (0..100).find_map(|_| find()).expect("each target gets a client")
     };
     let (stays, moves) = (client_of("first"), client_of("second"));
     // From here on every request gets a response, however busy the machine is.
     for client in [&stays, &moves] {
-        client.set_read_timeout(Some(PATIENCE)).expect("set");
+        client.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
     }
     for _ in 0..10 {
         assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("second")));
@@ -100,5 +103,5 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
     assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("first")));
     // The removed target has no flows left, so it disappears from the report.
     until(|| traffic.report().len() == 1).await;
-    shutdown.drain(PATIENCE).await.expect("nothing is left");
+    shutdown.drain(PATIENCE).await.expect("all tasks stop before the deadline");
 }

@@ -101,12 +101,12 @@ pub(crate) mod tests {
 
     /// Creates a self-signed certificate for these host names.
     pub(crate) fn made(arn: &str, names: &[&str]) -> wire::Certificate {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate().expect("the key is generated");
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let certificate = CertificateParams::new(names.clone()).and_then(|params| params.self_signed(&key));
         wire::Certificate {
             arn: arn.to_owned(),
-            chain_pem: certificate.expect("a certificate").pem(),
+            chain_pem: certificate.expect("the certificate is signed").pem(),
             private_key_pem: key.serialize_pem(),
             names,
         }
@@ -116,12 +116,18 @@ pub(crate) mod tests {
     fn sessions_outlive_tables_that_say_the_same() {
         let certificate = made("a", &["a.example"]);
         let told = wire::Tls { certificates: vec!["a".into()], has_tls13: true, ..wire::Tls::default() };
-        let first = Secure::new(&told, std::slice::from_ref(&certificate), true, None).expect("usable");
+        let first = Secure::new(&told, std::slice::from_ref(&certificate), true, None)
+            .expect("the certificate is usable");
         let other = Secure::new(&told, std::slice::from_ref(&certificate), false, Some(&first));
-        assert!(other.expect("usable").config.alpn_protocols.is_empty(), "any protocol may be spoken");
-        let second = Secure::new(&told, &[certificate], true, Some(&first)).expect("usable");
+        assert!(
+            other.expect("the certificate is usable").config.alpn_protocols.is_empty(),
+            "any protocol may be spoken"
+        );
+        let second =
+            Secure::new(&told, &[certificate], true, Some(&first)).expect("the certificate is usable");
         assert!(Arc::ptr_eq(&first, &second));
-        let other = Secure::new(&told, &[made("a", &["a.example"])], true, Some(&first)).expect("usable");
+        let other = Secure::new(&told, &[made("a", &["a.example"])], true, Some(&first))
+            .expect("the certificate is usable");
         assert!(!Arc::ptr_eq(&first, &other));
         assert!(
             Secure::new(&told, &[], true, Some(&first)).is_none(),

@@ -31,7 +31,7 @@ fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
     anybody.0.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     let builder =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    let builder = builder.expect("the provider speaks them").dangerous();
+    let builder = builder.expect("the provider supports the default TLS versions").dangerous();
     let mut config = builder.with_custom_certificate_verifier(Arc::new(anybody)).with_no_client_auth();
     config.alpn_protocols = spoken.iter().map(|one| one.to_vec()).collect();
     Arc::new(config)

@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn a_target_is_told_whose_a_connection_is() {
-        let address = |text: &str| text.parse().expect("an address");
+        let address = |text: &str| text.parse().expect("the address is valid");
         let text = announcement(address("192.0.2.1:258"), address("10.0.0.1:80"));
         assert_eq!(text[..12], *b"\r\n\r\n\0\r\nQUIT\n");
         assert_eq!(text[12..], [0x21, 0x11, 0, 12, 192, 0, 2, 1, 10, 0, 0, 1, 1, 2, 0, 80]);

@@ -376,7 +376,8 @@ mod tests {
 
     #[test]
     fn an_address_belongs_to_the_link_of_its_network() {
-        let hardware = links().expect("read").into_iter().map(|link| link.hardware).next();
+        let hardware =
+            links().expect("the interfaces can be listed").into_iter().map(|link| link.hardware).next();
         // Skip the test on a machine without an Ethernet interface.
         let Some(hardware) = hardware else { return };
         let networks = vec![

@@ -37,7 +37,7 @@ struct Scenario<'a, S> {
 
 /// Runs the selected measurements and prints their results.
 pub(super) async fn run<S: System>(site: &Site, system: &S, options: &Options, baseline: Usage) {
-    let observer = Observer::start(site).expect("follow the engines' events");
+    let observer = Observer::start(site).expect("follow the Docker events");
     let scenario = Scenario { site, system, options, observer };
     let count = options.containers;
     scenario.settle().await;

@@ -107,7 +107,7 @@ async fn what_is_not_on_the_manifest_is_stopped_only_when_confirmed_for_this_gen
     agent.until_status("t", "RUNNING").await;
     agent.drop_task("t").await;
     agent.settle().await;
-    let candidates = agent.candidates.clone().expect("they are offered");
+    let candidates = agent.candidates.clone().expect("the orphan is offered as a stop candidate");
     assert_eq!(
         (candidates.generation, candidates.task_ids.as_slice()),
         (agent.generation(), ["t".to_owned()].as_slice())

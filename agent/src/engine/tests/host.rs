@@ -101,7 +101,7 @@ impl Host {
     pub(super) async fn start(&self) -> Running {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
-        let (ledger, remembered) = opened.expect("memory opens");
+        let (ledger, remembered) = opened.expect("an in-memory ledger always opens");
         let ledger = Arc::new(ledger);
         let runtime: Arc<dyn Runtime> = Arc::new(self.sim.clone());
         let clock = self.clock.clone();
@@ -173,8 +173,8 @@ impl Running {
         self.generation += 1;
         let manifest =
             wire::Manifest { generation: self.generation, tasks: self.tasks.values().cloned().collect() };
-        let verdict = self.ledger.accept(manifest).await.expect("memory keeps it");
-        self.engine.follow(verdict.set.expect("it is newer")).await;
+        let verdict = self.ledger.accept(manifest).await.expect("an in-memory ledger stores every manifest");
+        self.engine.follow(verdict.set.expect("the manifest has a newer generation")).await;
     }
 
     pub(super) async fn confirm(&self, generation: u64, id: &str) {
@@ -247,6 +247,6 @@ impl Running {
 
     /// Ends the engine as if the agent were killed: it sends no further reports and stops no containers.
     pub(super) async fn kill(self) {
-        self.shutdown.drain(PATIENCE).await.expect("ends");
+        self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
     }
 }

@@ -97,11 +97,11 @@ async fn every_port_of_a_range_is_held() {
     let binding = &running.containers[0].network_bindings[0];
     assert_eq!((binding.container_port, binding.host_port), (None, None), "a range has no single ports");
     assert_eq!(binding.container_port_range(), "8000-8004");
-    let (_, last) = binding.host_port_range().split_once('-').expect("it is a range");
+    let (_, last) = binding.host_port_range().split_once('-').expect("the host ports are a range");
     let mut other = container("web", "nginx");
     other.port_mappings = vec![PortMapping {
         container_port: Some(80),
-        host_port: Some(last.parse().expect("a port")),
+        host_port: Some(last.parse().expect("the range ends with a port number")),
         ..Default::default()
     }];
     agent.want([task("other", vec![other])]).await;
@@ -116,7 +116,7 @@ async fn a_container_whose_chosen_ports_are_taken_is_made_anew_with_others() {
     agent.want([task("t", vec![with_range("sim/ports-taken:3")])]).await;
     let running = agent.until_status("t", "RUNNING").await;
     assert_eq!(running.containers[0].network_bindings.len(), 1);
-    let made = host.sim.list().await.expect("it answers");
+    let made = host.sim.list().await.expect("the runtime lists its containers");
     assert_eq!(made.len(), 1, "those that could not start are gone");
     assert_eq!(made[0].runtime_id, running.containers[0].runtime_id);
 }

@@ -113,18 +113,21 @@ mod tests {
     #[test]
     fn headers_are_read_as_other_exporters_read_them() {
         let headers = Headers("Authorization=Basic%20dTpw==, x-scope-orgid = 7,".to_owned());
-        let metadata = headers.metadata().expect("they are well-formed");
+        let metadata = headers.metadata().expect("the headers are well-formed");
         let value = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
         assert_eq!((value("authorization"), value("x-scope-orgid")), (Some("Basic dTpw=="), Some("7")));
-        let wrong = Headers("a=b,hunter2".to_owned()).metadata().expect_err("there is no name");
+        let wrong = Headers("a=b,hunter2".to_owned()).metadata().expect_err("the second header has no name");
         assert_eq!(wrong, "header 2 is not NAME=VALUE");
     }
 
     #[test]
     fn nothing_shows_what_headers_say() {
         let headers = Headers("api-key=hunter2".to_owned());
-        let metadata = headers.metadata().expect("it is well-formed");
-        let shown = format!("{headers:?} {metadata:?} {}", serde_json::to_string(&headers).expect("a text"));
+        let metadata = headers.metadata().expect("the header is well-formed");
+        let shown = format!(
+            "{headers:?} {metadata:?} {}",
+            serde_json::to_string(&headers).expect("headers serialise to JSON")
+        );
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 }

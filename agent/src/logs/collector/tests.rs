@@ -26,7 +26,7 @@ fn options(labels: &[(&str, &str)]) -> Options {
     let log = r#"{"awslogs-group":"/ecs/web","awslogs-stream-prefix":"ecs"}"#;
     let common = [(label::LOG, log), (label::TASK, "0123456789abcdef0123456789abcdef")];
     let labels = common.iter().chain(labels).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Options::of_labels(&labels.collect(), "d0c").expect("all is there")
+    Options::of_labels(&labels.collect(), "d0c").expect("all required labels are set")
 }
 
 fn event(order: u64, message: &str) -> ContainerLogEvent {
@@ -73,9 +73,9 @@ fn a_container_is_told_by_the_names_that_others_give_to_the_same_things() {
         (label::GROUP, "service:front"),
     ];
     let request = record::request(&host, &options(&labels), Vec::new(), 0);
-    let resource = request.resource_logs[0].resource.as_ref().expect("it has one");
+    let resource = request.resource_logs[0].resource.as_ref().expect("the request has a resource");
     let found = texts(&resource.attributes);
-    let container = crate::arn::container(TASK, "web").expect("it is an ARN of a task");
+    let container = crate::arn::container(TASK, "web").expect("the task ARN is valid");
     let expected = BTreeMap::from([
         ("aws.ecs.cluster.arn", "arn:aws:ecs:eu-west-1:000000000000:cluster/prod"),
         ("aws.ecs.container.arn", &container),
@@ -96,7 +96,7 @@ fn a_container_is_told_by_the_names_that_others_give_to_the_same_things() {
 
     let alone = [(label::CONTAINER_NAME, "web"), (label::FAMILY, "shop"), (label::GROUP, "family:shop")];
     let request = record::request(&Host::default(), &options(&alone), Vec::new(), 0);
-    let resource = request.resource_logs[0].resource.as_ref().expect("it has one");
+    let resource = request.resource_logs[0].resource.as_ref().expect("the request has a resource");
     let found = texts(&resource.attributes);
     assert_eq!(found["service.name"], "shop", "a task of no service is one of its family");
     assert!(found.values().all(|value| !value.is_empty()), "{found:?}");
@@ -171,8 +171,10 @@ async fn a_batch_is_repeated_until_it_is_taken_in_part_or_refused() {
         ]),
         asked: Arc::clone(&asked),
     };
-    let listen = net::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
-    let url = format!("http://{}", listen.local_addr().expect("it has one")).parse().expect("a URL");
+    let listen = net::bind("127.0.0.1:0".parse().expect("the address is valid")).expect("a port is free");
+    let url = format!("http://{}", listen.local_addr().expect("the listener has an address"))
+        .parse()
+        .expect("the URL is valid");
     let (scope, routes) = (shutdown.clone(), Routes::new(LogsServiceServer::new(answers)));
     shutdown.spawn("collector", OnError::Log, async move { net::serve(routes, listen, None, &scope).await });
 
@@ -188,9 +190,10 @@ async fn a_batch_is_repeated_until_it_is_taken_in_part_or_refused() {
     }
     assert_eq!(*asked.lock(), ["ab", "ab", "ab", "cd", "ef"]);
     let mut counted = String::new();
-    prometheus_client::encoding::text::encode(&mut counted, &registry).expect("a text takes all");
+    prometheus_client::encoding::text::encode(&mut counted, &registry)
+        .expect("writing to a string cannot fail");
     for line in ["collector_log_events_total 3", "collector_log_events_refused_total 3"] {
         assert!(counted.contains(line), "{line} is missing in {counted}");
     }
-    shutdown.drain(Duration::from_secs(10)).await.expect("it ends");
+    shutdown.drain(Duration::from_secs(10)).await.expect("the server stops before the deadline");
 }

@@ -5,11 +5,11 @@ use super::*;
 const TASK: &str = "berth0123456789";
 
 fn block(text: &str) -> Block {
-    text.parse().expect("a block")
+    text.parse().expect("the CIDR block is valid")
 }
 
 fn address(text: &str) -> Ipv4Addr {
-    text.parse().expect("an address")
+    text.parse().expect("the address is valid")
 }
 
 fn task() -> TaskLink {
@@ -62,13 +62,13 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
                 observed.links.insert(TUNNEL.to_owned(), link(Some(own)));
             }
             Step::AddressLink(name, own) => {
-                observed.links.get_mut(name).expect("it is there").address = Some(own);
+                observed.links.get_mut(name).expect("the link exists").address = Some(own);
             }
             Step::SetTunnels(tunnels) => {
                 assert!(observed.links.contains_key(TUNNEL), "they need their link");
                 observed.tunnels = Some(tunnels);
             }
-            Step::RaiseLink(name) => observed.links.get_mut(&name).expect("it is there").is_up = true,
+            Step::RaiseLink(name) => observed.links.get_mut(&name).expect("the link exists").is_up = true,
             Step::RemoveRoute(route) => assert!(observed.routes.remove(&route), "{route:?}"),
             Step::RemoveNeighbour(one) => assert!(observed.neighbours.remove(&one), "{one:?}"),
             Step::RemoveForwarding(one) => assert!(observed.forwarding.remove(&one), "{one:?}"),
@@ -138,8 +138,8 @@ fn what_others_took_away_is_put_back() {
         |it| it.neighbours.clear(),
         |it| it.forwarding.clear(),
         |it| it.links.retain(|name, _| name != OVERLAY),
-        |it| it.links.get_mut(TASK).expect("there").is_up = false,
-        |it| it.links.get_mut(OVERLAY).expect("there").address = None,
+        |it| it.links.get_mut(TASK).expect("the task link exists").is_up = false,
+        |it| it.links.get_mut(OVERLAY).expect("the overlay link exists").address = None,
     ];
     for break_it in broken {
         let mut observed = whole.clone();
@@ -198,7 +198,7 @@ fn encrypted_peers_are_reached_through_tunnels_wherever_they_are() {
     assert_eq!(settled.links.keys().collect::<Vec<_>>(), [TUNNEL]);
     assert!(settled.routes.len() == 2 && settled.routes.iter().all(|route| route.link == TUNNEL));
     assert!(settled.neighbours.is_empty(), "nobody has a hardware address there");
-    let tunnels = settled.tunnels.expect("set");
+    let tunnels = settled.tunnels.expect("the tunnels are configured");
     let ends: Vec<_> = tunnels
         .ends
         .iter()
@@ -224,11 +224,13 @@ fn what_others_change_of_tunnels_is_changed_back() {
         vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2), keyed(peer("100.64.2.0/24", "10.9.0.2"), 3)];
     let wanted = encrypted(vec![task()], peers);
     let whole = settle(&wanted, host());
-    let tunnels = |it: &mut Observed, change: fn(&mut Tunnels)| change(it.tunnels.as_mut().expect("there"));
+    let tunnels = |it: &mut Observed, change: fn(&mut Tunnels)| {
+        change(it.tunnels.as_mut().expect("the tunnels are configured"))
+    };
     let broken: [&dyn Fn(&mut Observed); 7] = [
         &|it| it.routes.clear(),
         &|it| *it = after(it.clone(), &[Step::RemoveLink(TUNNEL.to_owned())]),
-        &|it| it.links.get_mut(TUNNEL).expect("there").address = None,
+        &|it| it.links.get_mut(TUNNEL).expect("the tunnel link exists").address = None,
         &|it| it.tunnels = None,
         &|it| tunnels(it, |tunnels| tunnels.port = 51_820),
         &|it| tunnels(it, |tunnels| tunnels.own = PublicKey::new([9; 32])),
@@ -278,6 +280,8 @@ fn an_address_from_a_subnet_takes_the_way_of_its_instance() {
     assert_eq!(links(&open), ["eth0", OVERLAY]);
     let tunnelled = settle(&Wanted { routed, ..encrypted(Vec::new(), peers.clone()) }, open.clone());
     assert_eq!(links(&tunnelled), [TUNNEL; 2]);
-    assert!(tunnelled.tunnels.expect("set").ends.iter().all(|end| end.blocks.len() == 2));
+    assert!(
+        tunnelled.tunnels.expect("the tunnels are configured").ends.iter().all(|end| end.blocks.len() == 2)
+    );
     assert!(links(&settle(&wanted(Vec::new(), peers), open)).is_empty());
 }

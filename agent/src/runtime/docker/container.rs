@@ -310,7 +310,7 @@ mod tests {
         assert_eq!((host.cpu_quota, host.cpu_period), (Some(50_000), Some(100_000)));
         assert_eq!(host.memory, Some(128 << 20));
         assert_eq!(host.memory_reservation, Some(64 << 20));
-        let requests = host.device_requests.expect("it has a GPU");
+        let requests = host.device_requests.expect("the launch has a GPU");
         assert_eq!(requests[0].device_ids.as_deref(), Some(["GPU-1".to_owned()].as_slice()));
         assert_eq!(host_config(&Launch::default(), &[]).device_requests, None);
     }

@@ -17,7 +17,7 @@ const FILES_WHEN_BLOCKING: u64 = 16;
 /// Returns the label that stores a container's `awslogs` options, so that a restarted agent can recover them.
 pub(super) fn label(container: &ecs::ContainerDefinition) -> Option<(&'static str, String)> {
     let text = serde_json::to_string(&options::of(container)?.options);
-    Some((label::LOG, text.expect("a map of texts has a JSON form")))
+    Some((label::LOG, text.expect("a map of strings serialises to JSON")))
 }
 
 pub(super) fn add(context: &Context<'_>, spool_bytes: u64, launch: &mut Launch) {

@@ -114,7 +114,7 @@ fn call(name: &str) -> Call {
 }
 
 fn record_of(call: &Call) -> Value {
-    call.record(&Scope::default(), "id").expect("an event")
+    call.record(&Scope::default(), "id").expect("the call is an audit event")
 }
 
 #[test]

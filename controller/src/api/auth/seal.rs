@@ -62,7 +62,7 @@ impl SealingKey {
         let aad = Aad::from(access_key_id.as_bytes());
         self.active()
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
-            .expect("a secret is far shorter than the 256 GiB that the cipher takes");
+            .expect("a secret is far shorter than the cipher's limit of 256 GiB");
         [nonce.as_slice(), &sealed].concat()
     }
 

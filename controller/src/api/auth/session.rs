@@ -95,7 +95,7 @@ pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> Temp
     let mut secret = [0; 30];
     entropy.fill(&mut secret);
     let opened = Opened { claims, secret: URL_SAFE_NO_PAD.encode(secret) };
-    let text = serde_json::to_string(&opened).expect("texts and a number have a JSON form");
+    let text = serde_json::to_string(&opened).expect("the claims are always serialisable as JSON");
     let token = URL_SAFE_NO_PAD.encode(key.seal(&access_key_id, &text, entropy));
     Temporary { access_key_id, secret: opened.secret, token }
 }

@@ -55,7 +55,7 @@ impl<'a> ExecutionRole<'a> {
     pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
         let (action, resource) = read_of(source, self.home, self.deployment);
         let need = Need { action: action.to_owned(), resource, rule: Rule::Policies };
-        let check = self.identity.check(need).expect("only foreign needs are skipped");
+        let check = self.identity.check(need).expect("only Rule::Foreign checks are skipped");
         let denied = (check.verdict == Verdict::Denied).then(|| denial(&self.identity.arn, &check));
         if let Some(record) = self.record {
             record.note_for(self.name, check);

@@ -70,7 +70,7 @@ impl Puller<'_> {
         let resource = resources::repository(repository, self.home);
         for action in ACTIONS {
             let need = Need { action: action.to_owned(), resource: resource.clone(), rule: Rule::Policies };
-            let check = identity.check(need).expect("only foreign needs are skipped");
+            let check = identity.check(need).expect("only Rule::Foreign checks are skipped");
             let denied = (check.verdict == Verdict::Denied).then(|| denial(&identity.arn, &check));
             match (record, role) {
                 (Some(record), Some(role)) => record.note_for(role, check),

@@ -78,7 +78,7 @@ pub(super) fn rows() -> impl Iterator<Item = (&'static str, &'static str, &'stat
     };
     let lines = include_str!("table.txt").lines().filter(|line| !line.starts_with('#'));
     lines
-        .map(move |line| row(line).expect("the table is generated"))
+        .map(move |line| row(line).expect("every row of the generated table is well-formed"))
         .filter(|(_, _, path, _)| !EXEMPT.contains(path))
 }
 
@@ -89,7 +89,9 @@ impl Table {
         let pool = POOL.clone();
         let indexes: BTreeMap<String, usize> =
             pool.all_messages().map(|message| message.full_name().to_owned()).zip(0..).collect();
-        let bare = pool.get_extension_by_name("berth.options.v1.bare_list").expect("the schema declares it");
+        let bare = pool
+            .get_extension_by_name("berth.options.v1.bare_list")
+            .expect("the schema declares the bare_list option");
         let message = |message: MessageDescriptor| Message {
             fields: message.fields().map(|field| Field::new(&field, &indexes)).collect(),
             is_bare_list: message.options().get_extension(&bare).as_bool() == Some(true),

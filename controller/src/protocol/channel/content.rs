@@ -173,5 +173,5 @@ impl HandshakeComplete {
 
 /// Serialises a payload as JSON. The payload types of this module cannot fail to serialise.
 pub(super) fn json(content: &impl Serialize) -> bytes::Bytes {
-    serde_json::to_vec(content).expect("texts and numbers have a JSON form").into()
+    serde_json::to_vec(content).expect("the payload is always serialisable as JSON").into()
 }

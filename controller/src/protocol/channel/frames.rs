@@ -76,7 +76,7 @@ impl Frames {
 pub(super) fn bytes(number: u32, bytes: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(bytes.len() + HEADER_BYTES);
     for piece in bytes.chunks(PAYLOAD_BYTES) {
-        let length = u16::try_from(piece.len()).expect("a piece has 32 KiB");
+        let length = u16::try_from(piece.len()).expect("a chunk is at most 32 KiB");
         header(&mut out, BYTES, length, number);
         out.put_slice(piece);
     }

@@ -107,7 +107,8 @@ impl Message {
         bytes.put_u128(self.id.rotate_left(64));
         bytes.put_slice(digest(&SHA256, &self.payload).as_ref());
         bytes.put_u32(self.payload_type);
-        bytes.put_u32(u32::try_from(self.payload.len()).expect("payloads are cut to a few KiB"));
+        bytes
+            .put_u32(u32::try_from(self.payload.len()).expect("payloads are split into pieces of a few KiB"));
         bytes.put_slice(&self.payload);
         bytes.freeze()
     }

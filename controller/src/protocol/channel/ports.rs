@@ -212,7 +212,13 @@ mod tests {
     }
 
     async fn next(outputs: &mut Outputs) -> Bytes {
-        outputs.next().await.expect("it goes on").expect("no failure").bytes.into()
+        outputs
+            .next()
+            .await
+            .expect("the output stream is still open")
+            .expect("the output is not an error")
+            .bytes
+            .into()
     }
 
     #[tokio::test]

@@ -14,8 +14,9 @@ use super::{Mistake, Times, read, write};
 mod arbitrary;
 
 /// The protobuf descriptors, used to build any message by name.
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("encoded at build time"));
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(DESCRIPTOR_SET).expect("the descriptor set is encoded at build time")
+});
 
 /// Returns the protobuf bytes of the named message, filled with random fields.
 pub(crate) fn random_message(name: &str, seed: u64) -> Vec<u8> {
@@ -23,19 +24,21 @@ pub(crate) fn random_message(name: &str, seed: u64) -> Vec<u8> {
 }
 
 fn descriptor(name: &str) -> MessageDescriptor {
-    POOL.get_message_by_name(name).expect("a message of the schema")
+    POOL.get_message_by_name(name).expect("the message is in the schema")
 }
 
 fn from_json<M: Message + Default>(name: &str, document: &Value) -> Result<M, Mistake> {
-    let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("a message of the schema");
-    Ok(M::decode(&*read(index, document.to_string().as_bytes())?).expect("the reader writes messages"))
+    let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("the message is in the schema");
+    Ok(M::decode(&*read(index, document.to_string().as_bytes())?)
+        .expect("the reader produces valid protobuf"))
 }
 
 fn to_json(name: &str, message: &impl Message) -> Value {
-    let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("a message of the schema");
+    let index = Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("the message is in the schema");
     let mut document = Vec::new();
-    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document).expect("a message");
-    serde_json::from_slice(&document).expect("the writer writes JSON")
+    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document)
+        .expect("the message is valid protobuf");
+    serde_json::from_slice(&document).expect("the writer produces valid JSON")
 }
 
 #[test]
@@ -185,7 +188,7 @@ fn members_that_aws_does_not_have_are_neither_written_nor_read() {
 fn no_member_of_the_schema_has_a_number_of_our_own() {
     let mut left_out = 0;
     for name in Schema::get().names() {
-        let index = Schema::get().message(name).expect("a message of the schema");
+        let index = Schema::get().message(name).expect("the message is in the schema");
         for field in descriptor(name).fields() {
             let is_known = Schema::get().at(index).by_number(field.number()).is_some();
             assert_eq!(is_known, field.number() < OWN_MEMBERS, "{name}.{}", field.name());
@@ -199,13 +202,14 @@ fn no_member_of_the_schema_has_a_number_of_our_own() {
 fn survives(name: &str, seed: u64) {
     let descriptor = descriptor(name);
     let message = arbitrary::message(&descriptor, seed);
-    let index = Schema::get().message(name).expect("a message of the schema");
+    let index = Schema::get().message(name).expect("the message is in the schema");
     let mut document = Vec::new();
-    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document).expect("a message");
+    write(index, &message.encode_to_vec(), Times::EpochSeconds, &mut document)
+        .expect("the message is valid protobuf");
     let back = read(index, &document).unwrap_or_else(|mistake| {
         panic!("{name} with seed {seed}: {mistake} in {}", String::from_utf8_lossy(&document));
     });
-    let back = DynamicMessage::decode(descriptor, &*back).expect("the reader writes messages");
+    let back = DynamicMessage::decode(descriptor, &*back).expect("the reader produces valid protobuf");
     assert_eq!(back, message, "{name} with seed {seed}: {}", String::from_utf8_lossy(&document));
 }
 
@@ -230,6 +234,6 @@ proptest::proptest! {
         let names: Vec<&str> = Schema::get().names().collect();
         let name = names[place.index(names.len())];
         // The result does not matter, as long as the reader does not panic.
-        let _ = read(Schema::get().message(name).expect("a message"), &document);
+        let _ = read(Schema::get().message(name).expect("the message is in the schema"), &document);
     }
 }

@@ -267,7 +267,7 @@ fn text(text: &str, out: &mut Vec<u8>) {
 
 /// Appends any serialisable value to `out` as JSON.
 fn number(value: impl serde::Serialize, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, &value).expect("memory takes everything, and keys are texts");
+    serde_json::to_writer(out, &value).expect("writing to a Vec cannot fail, and all map keys are strings");
 }
 
 /// Writes a timestamp as epoch seconds, with milliseconds unless they are zero.

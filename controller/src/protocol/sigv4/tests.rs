@@ -22,7 +22,7 @@ fn signed(signed_at: i64) -> Parts {
         .header("x-amz-date", iso_8601(signed_at))
         .header("user-agent", "Boto3/1.44.5")
         .body(());
-    let mut request = request.expect("a request").into_parts().0;
+    let mut request = request.expect("the request is valid").into_parts().0;
     let date = iso_8601(signed_at)[..8].to_owned();
     sign_again(&mut request, &date, "us-east-1", "content-type;host;x-amz-date;x-amz-target");
     request
@@ -32,10 +32,14 @@ fn signed(signed_at: i64) -> Parts {
 fn sign_again(request: &mut Parts, date: &str, region: &str, headers: &str) {
     let credential = format!("{ALGORITHM} Credential={KEY}/{date}/{region}/ecs/aws4_request");
     let unsigned = format!("{credential}, SignedHeaders={headers}, Signature=0");
-    let at = request.headers.get(DATE).and_then(|date| unix_seconds(date.to_str().ok()?)).expect("a date");
+    let at = request
+        .headers
+        .get(DATE)
+        .and_then(|date| unix_seconds(date.to_str().ok()?))
+        .expect("the request has a valid date header");
     let signature = Authorization::parse(&unsigned).unwrap().sign(request, BODY, SECRET, at).unwrap();
     let value = format!("{credential}, SignedHeaders={headers}, Signature={signature}");
-    request.headers.insert(header::AUTHORIZATION, value.parse().expect("a header"));
+    request.headers.insert(header::AUTHORIZATION, value.parse().expect("the header value is valid"));
 }
 
 fn check(request: &Parts, body: &[u8], secret: &str) -> Result<(), Refusal> {
@@ -43,7 +47,7 @@ fn check(request: &Parts, body: &[u8], secret: &str) -> Result<(), Refusal> {
 }
 
 fn message(refusal: Result<(), Refusal>) -> String {
-    refusal.expect_err("refused").to_string()
+    refusal.expect_err("the request is rejected").to_string()
 }
 
 #[test]
@@ -56,7 +60,7 @@ fn matches_the_signature_of_botocore() {
         .header("x-amz-target", "AmazonEC2ContainerServiceV20141113.ListClusters")
         .header("authorization", BOTOCORE)
         .body(());
-    let request = request.expect("a request").into_parts().0;
+    let request = request.expect("the request is valid").into_parts().0;
     assert_eq!(check(&request, BODY, SECRET), Ok(()));
 }
 

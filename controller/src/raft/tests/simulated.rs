@@ -123,7 +123,7 @@ impl World {
     fn pass(&mut self, time: Duration) {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
-            self.sim.step().expect("no controller ends by itself");
+            self.sim.step().expect("no controller exits by itself");
             self.now.advance(TICK);
             self.ledger.check();
             self.check_durability();
@@ -249,7 +249,10 @@ fn violation(bug: Bug) -> String {
         world.pass(BIRTH);
         world.suffer();
     }));
-    *found.expect_err("the bug is found").downcast::<String>().expect("a formatted message")
+    *found
+        .expect_err("the simulation detects the bug")
+        .downcast::<String>()
+        .expect("the panic payload is a formatted message")
 }
 
 #[test]

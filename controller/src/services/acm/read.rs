@@ -142,10 +142,10 @@ mod tests {
     use super::*;
 
     fn made() -> (String, String) {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate().expect("a key pair can be generated");
         let names = vec!["shop.example".to_owned(), "*.shop.example".to_owned()];
         let certificate = CertificateParams::new(names).and_then(|params| params.self_signed(&key));
-        (certificate.expect("a certificate").pem(), key.serialize_pem())
+        (certificate.expect("the certificate can be self-signed").pem(), key.serialize_pem())
     }
 
     fn request(certificate: &str, key: &str) -> pb::ImportCertificateRequest {
@@ -159,11 +159,11 @@ mod tests {
     #[test]
     fn a_certificate_says_whom_it_is_for() {
         let (certificate, key) = made();
-        let read = read(&request(&certificate, &key)).expect("they belong together");
+        let read = read(&request(&certificate, &key)).expect("the key matches the certificate");
         assert_eq!(read.spec.subject_alternative_names, ["shop.example", "*.shop.example"]);
         assert_eq!(read.spec.key_algorithm(), "EC_prime256v1");
         assert_eq!(read.spec.signature_algorithm(), "SHA256WITHECDSA");
-        let seconds = |time: Option<Timestamp>| time.expect("a time").seconds;
+        let seconds = |time: Option<Timestamp>| time.expect("the validity time is set").seconds;
         assert!(seconds(read.spec.not_after) > seconds(read.spec.not_before));
     }
 

@@ -63,7 +63,7 @@ impl DataKey {
     pub(super) fn generate(name: &str, shared: &Shared) -> (Self, Vec<u8>) {
         let entropy = shared.parts.entropy.clone();
         let digits = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
-        let key = Arc::new(SealingKey::from_hex(&digits).expect("it has 64 hexadecimal digits"));
+        let key = Arc::new(SealingKey::from_hex(&digits).expect("the key has 64 hexadecimal digits"));
         let sealed = shared.authenticator.seal(&Stack::seal_of(name), &digits, &entropy);
         (Self { key, entropy }, sealed)
     }
@@ -83,7 +83,7 @@ impl DataKey {
     }
 
     pub(super) fn seal(&self, value: &impl Serialize) -> Sealed {
-        self.seal_text(&serde_json::to_string(value).expect("maps with string keys have a JSON form"))
+        self.seal_text(&serde_json::to_string(value).expect("maps with string keys always serialise to JSON"))
     }
 
     pub(super) fn open<T: DeserializeOwned>(&self, sealed: &Sealed) -> Result<T, ApiError> {

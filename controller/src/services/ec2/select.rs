@@ -322,7 +322,7 @@ mod tests {
         let (mut seen, mut token) = (Vec::new(), None);
         loop {
             let asked = Asked { max_results: Some(2), next_token: token.as_deref(), ..Asked::default() };
-            let (page, next) = select(all(), &asked).expect("a page");
+            let (page, next) = select(all(), &asked).expect("the page request is valid");
             seen.extend(page.into_iter().filter_map(|zone| zone.zone_name));
             token = next;
             if token.is_none() {

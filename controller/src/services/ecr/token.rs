@@ -143,7 +143,7 @@ fn endpoint(shared: &Shared) -> String {
 }
 
 fn seal(shared: &Shared, subject: &str, value: &impl Serialize) -> String {
-    let text = serde_json::to_string(value).expect("texts and numbers have a JSON form");
+    let text = serde_json::to_string(value).expect("strings and numbers always serialise to JSON");
     URL_SAFE_NO_PAD.encode(shared.authenticator.seal(subject, &text, &shared.parts.entropy))
 }
 

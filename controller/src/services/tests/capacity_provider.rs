@@ -36,8 +36,11 @@ fn of_cluster(providers: &[&str], strategy: &[(&str, i32)]) -> pb::PutClusterCap
 }
 
 async fn make(controller: &Controller, name: &str) -> pb::CapacityProvider {
-    let answer = client(controller).create_capacity_provider(named(name)).await.expect("made");
-    answer.into_inner().capacity_provider.expect("rendered")
+    let answer = client(controller)
+        .create_capacity_provider(named(name))
+        .await
+        .expect("CreateCapacityProvider succeeds");
+    answer.into_inner().capacity_provider.expect("the response has the capacity provider")
 }
 
 fn delete(name: &str) -> pb::DeleteCapacityProviderRequest {

@@ -69,8 +69,9 @@ pub(super) struct Controller {
 
 /// The CA that issues the certificates of test identity providers, and a TLS connector that trusts it.
 pub(super) static PROVIDERS: LazyLock<(Authority, berth_process::net::Web)> = LazyLock::new(|| {
-    let authority = Authority::generate("identity providers").expect("an authority");
-    let web = berth_process::net::Web::new(Some(&authority.certificate_pem)).expect("it is trusted");
+    let authority = Authority::generate("identity providers").expect("generating a CA succeeds");
+    let web =
+        berth_process::net::Web::new(Some(&authority.certificate_pem)).expect("the CA certificate is valid");
     (authority, web)
 });
 
@@ -96,7 +97,10 @@ impl Controller {
         let controller = Self::unborn().await;
         controller.bootstrap();
         let client = &mut controller.clusters();
-        client.create_cluster(berth_proto::ecs::v1::CreateClusterRequest::default()).await.expect("made");
+        client
+            .create_cluster(berth_proto::ecs::v1::CreateClusterRequest::default())
+            .await
+            .expect("CreateCluster succeeds");
         controller
     }
 
@@ -105,8 +109,8 @@ impl Controller {
         let logged = capture();
         let (clock, hand) = Clock::manual(NOW_MS);
         let entropy = Entropy::seeded(1);
-        let identity =
-            ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws").expect("an identity");
+        let identity = ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws")
+            .expect("generating an identity succeeds");
         let consensus = Single::new(clock.clone());
         let shutdown = Shutdown::new();
         let parts = Parts {
@@ -128,7 +132,8 @@ impl Controller {
             host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
             addressing: berth_model::ec2::network::Addressing::DEFAULT,
-            web: crate::web::Client::new(PROVIDERS.1.clone(), clock.clone(), None).expect("an HTTP client"),
+            web: crate::web::Client::new(PROVIDERS.1.clone(), clock.clone(), None)
+                .expect("the HTTP client can be built"),
             traffic_domain: "localhost".to_owned(),
             pool: berth_model::elbv2::address::Pool::default(),
             issues_certificates: false,
@@ -141,7 +146,7 @@ impl Controller {
             shutdown: shutdown.clone(),
         };
         let mut registry = Registry::default();
-        let api = Api::new(parts, &identity, &mut registry).expect("an API");
+        let api = Api::new(parts, &identity, &mut registry).expect("the API can be built");
         let channel = serve(services::routes(&api, Routes::default()), &shutdown);
         Self { consensus, identity, clock, hand, api, logged, registry, channel, shutdown }
     }
@@ -149,7 +154,8 @@ impl Controller {
     /// Applies the `Bootstrap` command, which is the first command of a new installation.
     pub(super) fn bootstrap(&self) {
         let identity = &self.identity;
-        let sealing_key = SealingKey::from_hex(&identity.sealing_key_hex).expect("a key");
+        let sealing_key =
+            SealingKey::from_hex(&identity.sealing_key_hex).expect("the identity's sealing key is valid hex");
         let key = |key: &berth_process::identity::AccessKey, role| AccessKey {
             id: key.access_key_id.clone(),
             sealed_secret: sealing_key.seal(&key.access_key_id, &key.secret_access_key, &Entropy::seeded(2)),
@@ -166,7 +172,7 @@ impl Controller {
             scope: Scope::default(),
             keys: vec![key(&identity.admin_key, Role::Admin), key(&identity.agent_key, Role::Agent)],
         };
-        self.consensus.apply(Command::Bootstrap(bootstrap)).expect("bootstrapped");
+        self.consensus.apply(Command::Bootstrap(bootstrap)).expect("the bootstrap command is accepted");
     }
 
     pub(super) fn view(&self) -> View {
@@ -233,7 +239,7 @@ impl Controller {
     /// Returns the controller's metrics in the Prometheus text format.
     pub(super) fn metrics(&self) -> String {
         let mut text = String::new();
-        encode(&mut text, &self.registry).expect("written into memory");
+        encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text
     }
 
@@ -257,8 +263,9 @@ impl Drop for Controller {
 }
 
 fn serve(routes: Routes, shutdown: &Shutdown) -> Channel {
-    let listen = net::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-    let address = listen.local_addr().expect("bound").to_string();
+    let listen = net::bind("127.0.0.1:0".parse().expect("the address is a valid constant"))
+        .expect("a loopback port is free");
+    let address = listen.local_addr().expect("the listener is bound").to_string();
     let scope = shutdown.clone();
     shutdown.spawn(
         "server",
@@ -270,7 +277,7 @@ fn serve(routes: Routes, shutdown: &Shutdown) -> Channel {
 
 /// Returns the AWS exception name and the message of a failed call. Panics if the call succeeded.
 pub(super) fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (String, String) {
-    let status = answer.expect_err("refused");
+    let status = answer.expect_err("the call is rejected");
     let reason = status.get_details_error_info().expect("every error has a reason");
     assert_eq!(reason.domain, "berth.ecs");
     (reason.reason, status.message().to_owned())
@@ -283,6 +290,6 @@ pub(super) fn exception<T: std::fmt::Debug>(answer: Result<Response<T>, Status>)
 
 /// Returns the gRPC code of a failed call, and whether the error tells the client to retry.
 pub(super) fn code_and_retry<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (Code, bool) {
-    let status = answer.expect_err("refused");
+    let status = answer.expect_err("the call is rejected");
     (status.code(), status.get_details_retry_info().is_some())
 }

@@ -97,7 +97,8 @@ fn every_operation_has_its_cases() {
 }
 
 fn operations() -> BTreeSet<String> {
-    let set = FileDescriptorSet::decode(DESCRIPTOR_SET).expect("encoded at build time");
+    let set =
+        FileDescriptorSet::decode(DESCRIPTOR_SET).expect("the build script writes a valid descriptor set");
     let short = |package: &str| PACKAGES.iter().find(|(name, _)| *name == package).map(|(_, short)| *short);
     let mut operations = BTreeSet::new();
     for file in &set.file {

@@ -112,33 +112,41 @@ impl Controller {
             let key = self.service_named(name).key.clone();
             let plan = berth_model::ecs::plan::service::plan(&self.view(), &key, now, &policy, &mut ids);
             for command in plan.commands {
-                self.consensus.apply(command).expect("planned on this state");
+                self.consensus.apply(command).expect("the command was planned on the current state");
             }
         }
     }
 
     /// Registers a task definition and returns its ARN.
     pub(super) async fn define(&self, definition: pb::RegisterTaskDefinitionRequest) -> String {
-        let answer = self.task_definitions().register_task_definition(definition).await.expect("registered");
-        let definition = answer.into_inner().task_definition.expect("rendered");
-        definition.task_definition_arn.expect("named")
+        let answer = self
+            .task_definitions()
+            .register_task_definition(definition)
+            .await
+            .expect("RegisterTaskDefinition succeeds");
+        let definition = answer.into_inner().task_definition.expect("the response has the task definition");
+        definition.task_definition_arn.expect("the task definition has an ARN")
     }
 
     /// Registers a container instance in the cluster `default` and returns its id.
     pub(super) async fn join(&self, zone: &str) -> InstanceId {
-        let answer = self.instances().register_container_instance(offer(zone)).await.expect("registered");
+        let answer = self
+            .instances()
+            .register_container_instance(offer(zone))
+            .await
+            .expect("RegisterContainerInstance succeeds");
         let arn = answer.into_inner().container_instance.and_then(|instance| instance.container_instance_arn);
-        let arn = arn.expect("rendered");
-        arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("an id")
+        let arn = arn.expect("the response has the instance's ARN");
+        arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("the ARN ends with an instance id")
     }
 
     /// Runs one task of `family` in the cluster `default`.
     pub(super) async fn run(&self, family: &str) -> pb::Task {
         let request =
             pb::RunTaskRequest { task_definition: Some(family.to_owned()), ..pb::RunTaskRequest::default() };
-        let mut answer = self.tasks().run_task(request).await.expect("run").into_inner();
+        let mut answer = self.tasks().run_task(request).await.expect("RunTask succeeds").into_inner();
         assert_eq!(answer.failures, vec![]);
-        answer.tasks.pop().expect("one task")
+        answer.tasks.pop().expect("the response has one task")
     }
 
     /// Creates a service that runs `family` in the cluster `default`.
@@ -149,22 +157,26 @@ impl Controller {
             desired_count: Some(desired_count),
             ..pb::CreateServiceRequest::default()
         };
-        let answer = self.services().create_service(request).await.expect("made");
-        answer.into_inner().service.expect("rendered")
+        let answer = self.services().create_service(request).await.expect("CreateService succeeds");
+        answer.into_inner().service.expect("the response has the service")
     }
 
     /// Returns the stored service with this name in the cluster `default`.
     pub(super) fn service_named(&self, name: &str) -> std::sync::Arc<Service> {
         let key = ServiceKey { cluster: ClusterName::new("default"), name: ServiceName::new(name) };
-        self.view().service(&key).cloned().expect("made")
+        self.view().service(&key).cloned().expect("the service exists")
     }
 
     /// Starts a task of a service's primary deployment on an instance, as the service planner does.
     pub(super) fn start_for(&self, service: &str, instance: InstanceId, seed: u128) -> TaskId {
         let service = self.service_named(service);
-        let deployment = service.primary().expect("it has one");
+        let deployment = service.primary().expect("the service has a primary deployment");
         let (view, definition) = (self.view(), deployment.task_definition.clone());
-        let needs = view.task_definition(&definition).expect("registered").facts.requirements();
+        let needs = view
+            .task_definition(&definition)
+            .expect("the task definition is registered")
+            .facts
+            .requirements();
         let task = Task {
             definition,
             owner: Owner::Service { name: service.key.name.clone(), deployment: deployment.id },
@@ -175,18 +187,18 @@ impl Controller {
         };
         let (id, seen) = (task.id, Some((service.key.clone(), service.generation)));
         let start = StartTasks { service: seen, tasks: vec![task] };
-        self.consensus.apply(Command::StartTasks(start)).expect("started");
+        self.consensus.apply(Command::StartTasks(start)).expect("the StartTasks command is accepted");
         id
     }
 
     /// Reports a task's observed state, as its agent would.
     pub(super) fn report(&self, id: TaskId, observed: Observed) {
         let view = self.view();
-        let task = view.task(id).expect("started");
+        let task = view.task(id).expect("the task exists");
         let report_version = task.observed.report_version + 1;
         let report = TaskReport { task: id, observed: Observed { report_version, ..observed } };
         let command = Command::ReportTasks { instance: task.instance, reports: vec![report] };
-        self.consensus.apply(command).expect("reported");
+        self.consensus.apply(command).expect("the task report is accepted");
     }
 
     /// Reports that a task has this status, without details of its containers.
@@ -201,7 +213,7 @@ pub(super) fn standalone(id: TaskId, instance: InstanceId) -> Task {
         id,
         cluster: ClusterName::new("default"),
         instance,
-        definition: "web:1".parse().expect("a definition"),
+        definition: "web:1".parse().expect("the task definition name is a valid constant"),
         owner: Owner::Standalone,
         group: "family:web".into(),
         started_by: None,
@@ -247,12 +259,12 @@ pub(super) fn running_web() -> ContainerObservation {
 
 /// Parses a task's id from the ARN in its API message.
 pub(super) fn id_of(task: &pb::Task) -> TaskId {
-    let arn = task.task_arn.as_deref().expect("named");
-    arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("an id")
+    let arn = task.task_arn.as_deref().expect("the task has an ARN");
+    arn.rsplit('/').next().and_then(|id| id.parse().ok()).expect("the ARN ends with a task id")
 }
 
 /// Returns the id of the first deployment in a service's API message.
 pub(super) fn deployment_of(service: &pb::Service) -> DeploymentId {
     let id = service.deployments.first().and_then(|deployment| deployment.id.as_deref());
-    id.and_then(|id| id.parse().ok()).expect("a deployment")
+    id.and_then(|id| id.parse().ok()).expect("the service has a deployment with a valid id")
 }

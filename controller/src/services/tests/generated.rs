@@ -60,8 +60,10 @@ struct Run {
 
 #[tokio::test]
 async fn generated_requests_cause_no_panic_and_break_no_invariant() {
-    let seeds = std::env::var("BERTH_SEEDS").map_or(1, |count| count.parse().expect("a number"));
-    let recorded_level = std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("a number"));
+    let seeds =
+        std::env::var("BERTH_SEEDS").map_or(1, |count| count.parse().expect("BERTH_SEEDS is a number"));
+    let recorded_level =
+        std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("BERTH_RECORD is a number"));
     let mut failures = Vec::new();
     for seed in 1..=seeds {
         let mut run = Run::start(seed, recorded_level.unwrap_or(berth_model::level::KNOWN)).await;

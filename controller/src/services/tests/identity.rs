@@ -28,7 +28,7 @@ async fn list_with(controller: &Controller, authorization: Option<String>) -> Re
 }
 
 fn reason(answer: Result<(), Status>) -> (Code, String) {
-    let status = answer.expect_err("refused");
+    let status = answer.expect_err("the call is rejected");
     let reason = status.get_details_error_info().expect("every error has a reason").reason;
     (status.code(), reason)
 }

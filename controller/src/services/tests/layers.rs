@@ -126,7 +126,10 @@ async fn a_lagging_controller_repeats_what_it_decided_on_its_stale_view() {
     let is_active = || controller.view().active_cluster(&ClusterName::new("new")).is_some();
 
     controller.consensus.lag(creation);
-    client.delete_cluster(delete()).await.expect("the stale view has no such cluster");
+    client
+        .delete_cluster(delete())
+        .await
+        .expect("the delete succeeds although the stale view lacks the cluster");
     assert!(!is_active());
     client.create_cluster(create()).await.unwrap();
     controller.consensus.lag(deletion);
@@ -219,7 +222,7 @@ async fn the_trace_of_a_caller_goes_into_the_log() {
     request.metadata_mut().insert("traceparent", traceparent.parse().unwrap());
     controller.clusters().create_cluster(request).await.unwrap();
     let envelope = controller.consensus.proposed().pop().unwrap();
-    let carried = envelope.traceparent.expect("a trace");
+    let carried = envelope.traceparent.expect("the log entry has a traceparent");
     assert_eq!(carried[3..35], traceparent[3..35], "the trace is the caller's");
     assert_ne!(carried, traceparent, "the span is the call's own");
     let line =

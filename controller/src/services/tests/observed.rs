@@ -110,7 +110,7 @@ async fn what_tasks_use_and_who_is_asked_by_name_are_metrics_of_ecs() {
         samples.hear(News { tasks: vec![heard(restarts)], hosts: vec![host.clone()] });
         seen.look(&view, &samples, &[report(5)]);
     }
-    let points = seen.end(MINUTE + 1, &view, &[report(15)]).expect("a minute has ended");
+    let points = seen.end(MINUTE + 1, &view, &[report(15)]).expect("a full minute has been collected");
 
     let mean = |name: &str, dimensions: &[(&str, &str)]| {
         let wanted: BTreeMap<String, String> =

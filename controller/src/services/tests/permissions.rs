@@ -132,10 +132,12 @@ cases!(
             deny_all_role(&controller, "old").await;
             let mut old = ClustersClient::new(assume(&controller, "old").await);
             let list = ecs::ListClustersRequest::default;
-            old.list_clusters(list()).await.expect("some controller may not know policies yet");
+            old.list_clusters(list())
+                .await
+                .expect("policies are not enforced before the feature level is raised");
             controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
             deny_all_role(&controller, "new").await;
-            old.list_clusters(list()).await.expect("it is in audit mode");
+            old.list_clusters(list()).await.expect("the old role is in audit mode");
             let mut new = ClustersClient::new(assume(&controller, "new").await);
             assert_eq!(exception(new.list_clusters(list()).await), "AccessDeniedException");
             assert_eq!(controller.view().audited_roles(), ["old"]);
@@ -150,7 +152,7 @@ cases!(
             controller.consensus.apply(Command::RaiseLevel(LEVEL + 1)).unwrap();
             assert_eq!(controller.view().role_mode("old"), Mode::Enforced);
             access.update_access_mode(change(admin::AccessModeChange::Audit, &["old"])).await.unwrap();
-            old.list_clusters(list()).await.expect("it is in audit mode again");
+            old.list_clusters(list()).await.expect("the role is in audit mode again");
         }
     ),
     (

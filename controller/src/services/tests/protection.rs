@@ -23,7 +23,7 @@ fn protect(tasks: &[String], minutes: i32) -> pb::UpdateTaskProtectionRequest {
 
 async fn get(controller: &Controller, tasks: &[String]) -> pb::GetTaskProtectionResponse {
     let request = pb::GetTaskProtectionRequest { cluster: Some("default".into()), tasks: tasks.to_vec() };
-    client(controller).get_task_protection(request).await.expect("answered").into_inner()
+    client(controller).get_task_protection(request).await.expect("GetTaskProtection succeeds").into_inner()
 }
 
 /// Creates a service with one running task, and returns the task's id.

@@ -137,7 +137,7 @@ fn holder(controller: &Controller, made: &pb::Credentials) -> Option<Principal> 
 }
 
 fn another_key() -> String {
-    Authority::generate("others").expect("a key").key_pem
+    Authority::generate("others").expect("generating a key succeeds").key_pem
 }
 
 /// A fake OpenID Connect provider that signs its tokens with `key`.
@@ -151,10 +151,12 @@ impl Provider {
     /// Starts a provider that serves its public key over HTTPS until the test's runtime shuts down.
     async fn start() -> Self {
         let key = another_key();
-        let certificate = PROVIDERS.0.issue(&["127.0.0.1".to_owned()]).expect("a certificate");
-        let listen = bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
-        let place = listen.local_addr().expect("an address").to_string();
-        let jwk = Jwk::from_encoding_key(&signing(&key), Algorithm::ES256).expect("a key");
+        let certificate = PROVIDERS.0.issue(&["127.0.0.1".to_owned()]).expect("the CA issues a certificate");
+        let listen = bind("127.0.0.1:0".parse().expect("the address is a valid constant"))
+            .expect("a loopback port is free");
+        let place = listen.local_addr().expect("the listener is bound").to_string();
+        let jwk =
+            Jwk::from_encoding_key(&signing(&key), Algorithm::ES256).expect("the key is a valid ES256 key");
         let keys = serde_json::json!({ "keys": [jwk] }).to_string();
         let discovery = serde_json::json!({ "jwks_uri": format!("https://{place}/keys") }).to_string();
         let router = axum::Router::new()
@@ -177,7 +179,11 @@ impl Provider {
             ..Default::default()
         };
         let mut providers = IdentityProvidersClient::new(controller.signed());
-        let made = providers.create_open_id_connect_provider(request).await.expect("made").into_inner();
+        let made = providers
+            .create_open_id_connect_provider(request)
+            .await
+            .expect("CreateOpenIDConnectProvider succeeds")
+            .into_inner();
         let trust = serde_json::json!({"Statement": {
             "Effect": "Allow",
             "Action": "sts:AssumeRoleWithWebIdentity",
@@ -189,7 +195,7 @@ impl Provider {
             assume_role_policy_document: Some(trust.to_string()),
             ..Default::default()
         };
-        RolesClient::new(controller.signed()).create_role(request).await.expect("made");
+        RolesClient::new(controller.signed()).create_role(request).await.expect("CreateRole succeeds");
     }
 
     /// Returns an AssumeRoleWithWebIdentity request with a token for `subject` that expires in `seconds`.
@@ -198,7 +204,8 @@ impl Provider {
         let claims = serde_json::json!({
             "iss": format!("https://{}", self.place), "sub": subject, "aud": "berth", "exp": until,
         });
-        let token = encode(&Header::new(Algorithm::ES256), &claims, &signing(&self.key)).expect("signed");
+        let token = encode(&Header::new(Algorithm::ES256), &claims, &signing(&self.key))
+            .expect("signing the token succeeds");
         pb::AssumeRoleWithWebIdentityRequest {
             role_arn: Some("arn:aws:iam::000000000000:role/deploy".to_owned()),
             role_session_name: Some("ci".to_owned()),
@@ -210,5 +217,5 @@ impl Provider {
 
 fn signing(key_pem: &str) -> EncodingKey {
     let der: String = key_pem.lines().filter(|line| !line.starts_with('-')).collect();
-    EncodingKey::from_ec_der(&STANDARD.decode(der).expect("base64"))
+    EncodingKey::from_ec_der(&STANDARD.decode(der).expect("the PEM body is valid base64"))
 }

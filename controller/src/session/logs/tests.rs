@@ -48,7 +48,7 @@ fn chunk(request_id: &str, text: &str) -> pb::LogChunk {
 }
 
 async fn next(stream: &mut LogStream) -> Option<Result<pb::LogChunk, SessionEnded>> {
-    timeout(PATIENCE, stream.next()).await.expect("the log goes on or ends")
+    timeout(PATIENCE, stream.next()).await.expect("a chunk or the end of the log arrives before the timeout")
 }
 
 #[tokio::test]

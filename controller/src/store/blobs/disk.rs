@@ -156,7 +156,7 @@ impl Disk {
     /// Durably moves a synced file to its blob's path. It replaces any earlier copy, which may be damaged.
     pub(super) fn install(&self, from: &Path, file: &File, digest: &Digest) -> io::Result<()> {
         let path = self.path(digest);
-        let directory = path.parent().expect("the path has directories");
+        let directory = path.parent().expect("a blob's path has a parent directory");
         // Hold the earlier copy open, so that its disk blocks are freed on close, outside the lock.
         let _replaced = File::open(&path);
         {
@@ -194,7 +194,7 @@ impl Disk {
         }
         opened.file.sync_all()?;
         // Sync the directory, because the commit that installed the blob may not have done so yet.
-        File::open(path.parent().expect("the path has directories"))?.sync_all().map(|()| true)
+        File::open(path.parent().expect("a blob's path has a parent directory"))?.sync_all().map(|()| true)
     }
 
     /// Deletes a blob if `is_due` returns `true` for the time of its last commit.

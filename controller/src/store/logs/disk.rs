@@ -201,13 +201,17 @@ impl Disk {
     /// Returns whether every stored event belongs to an existing stream.
     #[cfg(test)]
     pub(super) fn inner_is_clean(&self) -> bool {
-        let inner = self.files.open().expect("it is open");
-        let number =
-            |value: fjall::UserValue| decode::<pb::LogStreamRecord>(&value).expect("a stream").local_number;
-        let streams = inner.streams.iter().map(|found| found.value().expect("a stream"));
+        let inner = self.files.open().expect("the archive opens");
+        let number = |value: fjall::UserValue| {
+            decode::<pb::LogStreamRecord>(&value).expect("the stream record decodes").local_number
+        };
+        let streams = inner.streams.iter().map(|found| found.value().expect("the stream record is readable"));
         let known: std::collections::BTreeSet<u64> = streams.map(number).collect();
         let slices = inner.slices.all();
-        let mut events = slices.iter().flat_map(Keyspace::iter).map(|found| found.key().expect("an event"));
+        let mut events = slices
+            .iter()
+            .flat_map(Keyspace::iter)
+            .map(|found| found.key().expect("the event key is readable"));
         events.all(|event| key::group(&event).is_some_and(|stream| known.contains(&stream)))
     }
 

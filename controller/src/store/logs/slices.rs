@@ -48,7 +48,7 @@ impl Slices {
     /// Returns the newest slice, which receives all writes, and its number.
     pub(super) fn newest(&self) -> (u64, Keyspace) {
         let slices = self.by_number.read();
-        let (number, slice) = slices.last_key_value().expect("there is a slice from the beginning");
+        let (number, slice) = slices.last_key_value().expect("there is always at least one slice");
         (*number, slice.clone())
     }
 

@@ -27,7 +27,7 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn open(dir: &Path, most_bytes: u64) -> Self {
-        let (disk, writer) = Disk::open(dir, most_bytes).expect("it opens");
+        let (disk, writer) = Disk::open(dir, most_bytes).expect("the archive opens");
         let shutdown = Shutdown::new();
         let writing = writer.run(shutdown.token().clone(), Entropy::seeded(1));
         shutdown.spawn("writer", OnError::Log, writing);
@@ -35,15 +35,15 @@ impl Running {
     }
 
     pub(super) async fn close(self) {
-        self.shutdown.drain(Duration::from_secs(10)).await.expect("it ends");
+        self.shutdown.drain(Duration::from_secs(10)).await.expect("the writer stops before the deadline");
     }
 
     pub(super) async fn put(&self, stream: &str, events: &[(i64, &str)]) {
-        self.disk.store(batch(stream, events)).await.expect("stored");
+        self.disk.store(batch(stream, events)).await.expect("the events are stored");
     }
 
     pub(super) async fn messages(&self, request: pb::ReadLogEventsRequest) -> Vec<String> {
-        texts(&self.disk.read(request).await.expect("read"))
+        texts(&self.disk.read(request).await.expect("the read succeeds"))
     }
 }
 
@@ -135,10 +135,12 @@ async fn a_full_archive_drops_the_oldest_and_keeps_within_its_bound() {
     }
     let newest =
         running.disk.read(pb::ReadLogEventsRequest { descending: true, limit: 1, ..all() }).await.unwrap();
-    let newest = newest.events[0].event.as_ref().and_then(|event| event.key).expect("the newest is there");
+    let newest =
+        newest.events[0].event.as_ref().and_then(|event| event.key).expect("the newest event is retained");
     assert_eq!(newest.timestamp_ms, last);
     let oldest = running.disk.read(pb::ReadLogEventsRequest { limit: 1, ..all() }).await.unwrap();
-    let oldest = oldest.events[0].event.as_ref().and_then(|event| event.key).expect("something is there");
+    let oldest =
+        oldest.events[0].event.as_ref().and_then(|event| event.key).expect("the archive is not empty");
     assert!(oldest.timestamp_ms > 1_000, "the oldest are gone, or nothing was dropped at all");
 }
 

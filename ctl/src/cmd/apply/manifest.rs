@@ -240,7 +240,7 @@ mod tests {
             }],
             "secrets": [{"name": "key", "value": "s"}],
         });
-        let read = read(&document, "shop", "shop.yaml").expect("it is right");
+        let read = read(&document, "shop", "shop.yaml").expect("the manifest is valid");
         assert_eq!((read.namespace.as_deref(), read.definitions.len()), (Some("shop"), 1));
         let web = &read.services[0];
         assert_eq!((web.request.desired_count(), web.exposed[0].at), (2, 8080));
@@ -258,7 +258,8 @@ mod tests {
                 "desiredCount",
             ),
         ] {
-            let text = super::read(&wrong, "shop", "shop.yaml").expect_err("it is wrong").to_string();
+            let text =
+                super::read(&wrong, "shop", "shop.yaml").expect_err("the manifest is invalid").to_string();
             assert!(text.contains(said), "{text}");
         }
     }

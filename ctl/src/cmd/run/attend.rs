@@ -235,15 +235,18 @@ mod tests {
     #[test]
     fn the_exit_code_is_that_of_the_main_container() {
         let both = task(&[("sidecar", Some(0), ""), ("app", Some(3), "")]);
-        assert_eq!(outcome(&both, "app").expect("it ran"), Exit::Container(3));
-        assert_eq!(outcome(&both, "sidecar").expect("it ran"), Exit::Container(0));
-        assert_eq!(outcome(&task(&[("app", Some(137), "")]), "app").expect("it ran").code(), 137);
+        assert_eq!(outcome(&both, "app").expect("the container has an exit code"), Exit::Container(3));
+        assert_eq!(outcome(&both, "sidecar").expect("the container has an exit code"), Exit::Container(0));
+        assert_eq!(
+            outcome(&task(&[("app", Some(137), "")]), "app").expect("the container has an exit code").code(),
+            137
+        );
     }
 
     #[test]
     fn a_task_that_never_ran_is_a_failure_that_says_why() {
         let failure = outcome(&task(&[("app", None, "CannotPullContainerError: no such image")]), "app");
-        let failure = failure.expect_err("it did not run");
+        let failure = failure.expect_err("the container has no exit code");
         assert_eq!(failure.exit, Exit::WaitFailed);
         assert!(failure.message.ends_with("Task failed to start; CannotPullContainerError: no such image"));
     }

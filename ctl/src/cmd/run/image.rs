@@ -127,7 +127,7 @@ mod tests {
         assert!(!is_same(&definition("alpine", 0, Some(64), Vec::new()), &filled_in(&wanted)));
         let limited = definition("alpine", 0, Some(64), Vec::new());
         assert!(!is_same(&wanted, &filled_in(&limited)));
-        let port = crate::syntax::port_mapping("80").expect("a port");
+        let port = crate::syntax::port_mapping("80").expect("the port mapping is valid");
         assert!(!is_same(&wanted, &filled_in(&definition("alpine", 0, None, vec![port]))));
     }
 }

@@ -202,7 +202,9 @@ mod tests {
             bake_time_in_minutes: Some(5),
             ..DeploymentConfiguration::default()
         };
-        let after = settings("--minimum-healthy-percent 50").deployment(Some(before.clone())).expect("some");
+        let after = settings("--minimum-healthy-percent 50")
+            .deployment(Some(before.clone()))
+            .expect("the flags yield a deployment configuration");
         assert_eq!(after, DeploymentConfiguration { minimum_healthy_percent: Some(50), ..before.clone() });
         assert_eq!(settings("").deployment(Some(before.clone())), Some(before));
         assert_eq!(settings("").deployment(None), None);
@@ -210,11 +212,15 @@ mod tests {
 
     #[test]
     fn a_strategy_has_its_steps_and_not_those_of_another() {
-        let canary = settings("--strategy canary=2.5%/90s --bake-time 5m").deployment(None).expect("some");
-        let steps = canary.canary_configuration.expect("a canary");
+        let canary = settings("--strategy canary=2.5%/90s --bake-time 5m")
+            .deployment(None)
+            .expect("the flags yield a deployment configuration");
+        let steps = canary.canary_configuration.expect("the canary configuration is set");
         assert_eq!((steps.canary_percent, steps.canary_bake_time_in_minutes), (Some(2.5), Some(2)));
         assert_eq!((canary.strategy(), canary.bake_time_in_minutes), (DeploymentStrategy::Canary, Some(5)));
-        let rolling = settings("--strategy rolling").deployment(Some(canary)).expect("some");
+        let rolling = settings("--strategy rolling")
+            .deployment(Some(canary))
+            .expect("the flags yield a deployment configuration");
         assert_eq!((rolling.canary_configuration, rolling.bake_time_in_minutes), (None, None));
         for wrong in ["green", "blue-green=5%", "canary=much", "linear=10%/soon"] {
             assert!(Line::try_parse_from(["x", "--strategy", wrong]).is_err(), "{wrong}");
@@ -224,8 +230,9 @@ mod tests {
     #[test]
     fn the_circuit_breaker_has_three_positions() {
         let breaker = |line: &str| {
-            let configuration = settings(line).deployment(None).expect("some");
-            let breaker = configuration.deployment_circuit_breaker.expect("set");
+            let configuration =
+                settings(line).deployment(None).expect("the flags yield a deployment configuration");
+            let breaker = configuration.deployment_circuit_breaker.expect("the circuit breaker is set");
             (breaker.enable(), breaker.rollback())
         };
         assert_eq!(breaker("--circuit-breaker off"), (false, false));

@@ -294,9 +294,9 @@ mod tests {
     #[test]
     fn a_task_without_a_place_is_an_error_with_a_remedy() {
         let unplaced = Unplaced { reason: Some("RESOURCE:MEMORY".to_owned()), ..Unplaced::default() };
-        let failure = placed(&[unplaced.clone(), unplaced]).expect_err("not placed");
+        let failure = placed(&[unplaced.clone(), unplaced]).expect_err("the tasks were not placed");
         assert_eq!(failure.message, "2 tasks were not placed: RESOURCE:MEMORY");
-        assert!(failure.hint.expect("a remedy").contains("berth instance list"));
+        assert!(failure.hint.expect("the failure has a hint").contains("berth instance list"));
         assert!(placed(&[]).is_ok());
     }
 

@@ -55,7 +55,9 @@ mod tests {
     }
 
     fn told(configuration: Option<NetworkConfiguration>) -> (Vec<String>, Vec<String>) {
-        let own = configuration.and_then(|network| network.awsvpc_configuration).expect("there is one");
+        let own = configuration
+            .and_then(|network| network.awsvpc_configuration)
+            .expect("the awsvpc configuration is set");
         (own.subnets, own.security_groups)
     }
 

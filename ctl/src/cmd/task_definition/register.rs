@@ -145,17 +145,20 @@ mod tests {
     fn flags_change_what_the_file_says() {
         let document = json!({"family": "web", "containerDefinitions": [{"name": "app", "image": "nginx"}]});
         let mut request: RegisterTaskDefinitionRequest =
-            input::message_of(&document, "web.json").expect("a task definition");
+            input::message_of(&document, "web.json").expect("the document is a valid task definition");
         let register = |images: Vec<(String, String)>| Register {
             file: "web.json".to_owned(),
             family: Some("api".to_owned()),
             images,
             tags: Vec::new(),
         };
-        register(vec![("app".to_owned(), "web:2".to_owned())]).change(&mut request).expect("known");
+        register(vec![("app".to_owned(), "web:2".to_owned())])
+            .change(&mut request)
+            .expect("the file has a container named app");
         assert_eq!((request.family(), request.container_definitions[0].image()), ("api", "web:2"));
-        let failure =
-            register(vec![("sidecar".to_owned(), "x".to_owned())]).change(&mut request).expect_err("unknown");
+        let failure = register(vec![("sidecar".to_owned(), "x".to_owned())])
+            .change(&mut request)
+            .expect_err("the file has no container named sidecar");
         assert_eq!(failure.hint.as_deref(), Some("it has app"));
     }
 }

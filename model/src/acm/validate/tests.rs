@@ -23,9 +23,10 @@ fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
     world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
     let admission = world.admission();
-    let again = validate::request(&request("SHOP.example"), "2", &world.state, &admission).expect("admitted");
+    let again = validate::request(&request("SHOP.example"), "2", &world.state, &admission)
+        .expect("the repeated request is accepted");
     assert!(again.1.is_none() && again.0.ends_with(":certificate/1"), "{again:?}");
-    let mut certificate = world.state.certificates().next().expect("made").clone();
+    let mut certificate = world.state.certificates().next().expect("the certificate was created").clone();
     let day = |days: i64| Timestamp::from_unix_ms(certificate.created_at.unix_ms() + days * 86_400_000);
     let (now, later) = (day(0), [day(60), day(61), day(90)]);
     assert!(certificate.is_due(now) && !certificate.is_due(later[0]), "after three days nobody waits for it");
@@ -44,7 +45,7 @@ fn of_two_changes_at_once_one_is_made() {
     let mut world = World::new();
     world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
-    let known = world.state.certificates().next().expect("made").clone();
+    let known = world.state.certificates().next().expect("the certificate was created").clone();
     let put = |generation| {
         let next = crate::acm::Certificate { generation, ..known.clone() };
         command::Command::Acm(Command::Put(Box::new(next)))
@@ -75,11 +76,11 @@ fn without_an_acme_server_a_name_and_its_wildcard_share_a_token_record() {
         ..request("shop.example")
     };
     make(&mut world, |state, admission| validate::request(&both, "1", state, &*admission));
-    let certificate = world.state.certificates().next().expect("made");
+    let certificate = world.state.certificates().next().expect("the certificate was created");
     let options = validate::validations(certificate, certificate.created_at);
     assert!(certificate.is_private());
     assert_eq!(options[0].resource_record, options[1].resource_record);
-    let name = options[0].resource_record.as_ref().expect("a record").name();
+    let name = options[0].resource_record.as_ref().expect("the name has a validation record").name();
     assert!(name.starts_with('_') && name.ends_with(".shop.example."), "{name}");
     assert_eq!(command::Command::Acm(Command::Put(Box::new(certificate.clone()))).level(), 16);
 }

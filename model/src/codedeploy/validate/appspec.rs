@@ -158,7 +158,7 @@ mod tests {
         let file = r#"{"version": 0.0, "resources": [{"web": {"type": "AWS::ECS::Service", "properties": {
             "taskDefinition": "web:2", "LoadBalancerInfo": {"containerName": "web", "containerPort": 80}}}}],
             "Hooks": [{"BeforeAllowTraffic": "https://check.example"}]}"#;
-        let read = parse(file).expect("it is right");
+        let read = parse(file).expect("the AppSpec file is valid");
         assert_eq!((read.task_definition.as_str(), read.port), ("web:2", 80));
         let expected = [(Stage::PreProductionTrafficShift, "https://check.example".to_owned())];
         assert_eq!(read.hooks, expected);

@@ -140,7 +140,7 @@ fn ports(dice: &mut Dice) -> PortSet {
 }
 
 fn port(dice: &mut Dice) -> u16 {
-    8000 + u16::try_from(dice.below(6)).expect("it is small")
+    8000 + u16::try_from(dice.below(6)).expect("the number is below 6")
 }
 
 fn definition_key(state: &State, dice: &mut Dice) -> TaskDefinitionKey {
@@ -264,7 +264,7 @@ fn task(state: &State, owner: Option<&Service>, now: Timestamp, dice: &mut Dice)
 fn queue(state: &State, now: Timestamp, dice: &mut Dice) -> QueueTasks {
     let mut tasks: Vec<Task> = (0..=dice.below(3)).filter_map(|_| task(state, None, now, dice)).collect();
     for task in &mut tasks {
-        let priority = i32::try_from(dice.below(3)).expect("it is small");
+        let priority = i32::try_from(dice.below(3)).expect("the number is below 3");
         let queueing = Queueing { priority, deadline: dice.percent(50).then_some(now), claimed_at: None };
         task.scheduling.queue = dice.percent(95).then_some(queueing);
     }
@@ -325,7 +325,7 @@ fn instance(dice: &mut Dice) -> ContainerInstance {
 
 /// Returns an address in one of eight /24 blocks, chosen at random.
 fn address(dice: &mut Dice) -> Ipv4Addr {
-    let block = u8::try_from(dice.below(8)).expect("it is small");
+    let block = u8::try_from(dice.below(8)).expect("the number is below 8");
     Ipv4Addr::new(10, 0, block, 7)
 }
 

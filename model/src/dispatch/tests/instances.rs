@@ -172,7 +172,7 @@ fn a_port_that_two_tasks_hold_is_free_when_both_let_go() {
         });
     }
     let held = |machine: &Machine| -> PortSet {
-        machine.state.instance(InstanceId::new(2)).expect("it is there").held.tcp_ports.clone()
+        machine.state.instance(InstanceId::new(2)).expect("the instance is registered").held.tcp_ports.clone()
     };
     machine.end(TaskId::new(11));
     assert!(held(&machine).contains(32768), "task 12 still has it");

@@ -95,7 +95,7 @@ proptest! {
             prop_assert!(alone(&europe) == alone(&over_there), "the other region is another");
         }
         let bytes = whole.encode_snapshot();
-        prop_assert!(Installation::decode_snapshot(&bytes).expect("it was written by this build") == whole);
+        prop_assert!(Installation::decode_snapshot(&bytes).expect("this build wrote the snapshot") == whole);
     }
 }
 
@@ -218,7 +218,7 @@ fn builds_that_know_of_one_region_read_states_of_one_and_no_others() {
     machine.must(there(Command::CreateCluster(fixture::cluster())));
     let mut bytes = machine.state.encode_snapshot();
     assert_eq!(bytes[0], 2);
-    assert_eq!(Installation::decode_snapshot(&bytes).expect("written by this build"), machine.state);
+    assert_eq!(Installation::decode_snapshot(&bytes).expect("this build wrote the snapshot"), machine.state);
     bytes[0] = 3;
     assert!(matches!(Installation::decode_snapshot(&bytes), Err(DecodeError::Version { found: 3 })));
 }
@@ -237,7 +237,8 @@ fn a_snapshot_has_the_fields_that_earlier_versions_require_of_every_region() {
     machine.state.cluster_id = "c0ffee".into();
     machine.must(there(Command::CreateCluster(fixture::cluster())));
     let bytes = machine.state.encode_snapshot();
-    let read: Earlier = crate::core::messagepack::from_slice(&bytes[1..]).expect("nothing is missing");
+    let read: Earlier =
+        crate::core::messagepack::from_slice(&bytes[1..]).expect("the snapshot has every required field");
     let region = &read.regions["eu-west-1"];
     assert_eq!((read.cluster_id.as_str(), read.revision), ("c0ffee", 2));
     assert_eq!((region.cluster_id.as_str(), region.keys.len(), region.revision), ("", 0, 2));

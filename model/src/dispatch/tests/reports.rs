@@ -25,12 +25,12 @@ fn with_tasks(count: u128) -> Machine {
 }
 
 fn known(machine: &Machine, id: u128) -> &Task {
-    machine.state.task(TaskId::new(id)).expect("it was started")
+    machine.state.task(TaskId::new(id)).expect("the task was started")
 }
 
 fn deployment(machine: &Machine) -> &Deployment {
-    let service = machine.state.service(&service_key("web")).expect("it was created");
-    service.primary().expect("it has one")
+    let service = machine.state.service(&service_key("web")).expect("the service was created");
+    service.primary().expect("the service has a primary deployment")
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_wrong_clock_on_a_host_moves_no_task_out_of_its_life() {
             observed.last_status = TaskStatus::Running;
             observed.started_at = Some(claimed);
         });
-        let started_at = known(&machine, 1).observed.started_at.expect("it runs");
+        let started_at = known(&machine, 1).observed.started_at.expect("a running task has a start time");
         assert!(START <= started_at && started_at <= machine.now, "{started_at}");
     }
 }
@@ -77,7 +77,7 @@ fn tasks_that_crash_together_are_one_round_and_their_successors_another() {
     let first_crash = START.plus(Duration::from_millis(700));
     assert_eq!(deployment(&machine).last_crash_at, Some(first_crash));
 
-    let service = machine.state.service(&service_key("web")).expect("it was created").clone();
+    let service = machine.state.service(&service_key("web")).expect("the service was created").clone();
     let web = definition("web", 1, 1, 1);
     let successor = service_task(4, 1, &web, &service, deployment(&machine).id);
     machine.start(vec![Task { created_at: machine.now, ..successor }]);
@@ -148,7 +148,7 @@ fn what_a_caller_changed_is_held_until_its_container_stops() {
         machine.observe(TaskId::new(1), |observed| {
             observed.containers = vec![ended("app", app), ended("sidecar", sidecar)];
         });
-        machine.state.instance(InstanceId::new(1)).expect("it is there").held.cpu_units
+        machine.state.instance(InstanceId::new(1)).expect("the instance is registered").held.cpu_units
     };
     assert_eq!(held_after(false, false), 450);
     assert_eq!(held_after(false, true), 400);

@@ -62,7 +62,7 @@ fn of_two_who_write_the_same_version_the_second_writes_again() {
     for version in 2..=2 + PARAMETER_VERSIONS as u64 {
         machine.must(put(&machine, version));
     }
-    let kept = machine.state.parameter("/db").expect("it was put");
+    let kept = machine.state.parameter("/db").expect("the parameter was stored");
     assert_eq!(kept.versions.len(), PARAMETER_VERSIONS);
     assert_eq!((kept.version(1), kept.latest().version), (None, 2 + PARAMETER_VERSIONS as u64));
     machine.must(Command::DeleteParameters(vec!["/db".to_owned()]));

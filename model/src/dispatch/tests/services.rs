@@ -19,7 +19,7 @@ fn two_services() -> Machine {
 }
 
 fn generation(machine: &Machine, name: &str) -> u64 {
-    machine.state.service(&service_key(name)).expect("it is there").generation
+    machine.state.service(&service_key(name)).expect("the service exists").generation
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_deployment_id_is_used_once() {
 fn a_service_starts_and_stops_its_own_tasks_only() {
     let mut machine = two_services();
     let web = definition("web", 1, 1, 1);
-    let owner = machine.state.service(&service_key("web")).expect("it is there").clone();
+    let owner = machine.state.service(&service_key("web")).expect("the service exists").clone();
     let theirs = service_task(1, 1, &web, &owner, DeploymentId::new(1));
     let api = Some((service_key("api"), generation(&machine, "api")));
     for tasks in [vec![theirs.clone()], vec![task(2, 1, &web, "g")]] {
@@ -115,7 +115,7 @@ fn a_task_begins_as_placed_whatever_the_command_says_of_it() {
     strange.observed.last_status = crate::ecs::task::TaskStatus::Stopped;
     strange.desired = crate::ecs::task::DesiredStatus::Stopped;
     machine.start(vec![strange]);
-    let known = machine.state.task(TaskId::new(1)).expect("it was started");
+    let known = machine.state.task(TaskId::new(1)).expect("the task was started");
     assert!(known.is_pending());
 }
 
@@ -123,11 +123,11 @@ fn a_task_begins_as_placed_whatever_the_command_says_of_it() {
 fn an_event_lists_a_few_tasks_and_counts_the_rest() {
     let mut machine = two_services();
     let web = definition("web", 1, 1, 1);
-    let owner = machine.state.service(&service_key("web")).expect("it is there").clone();
+    let owner = machine.state.service(&service_key("web")).expect("the service exists").clone();
     let many = (1..=120).map(|id| service_task(id, 1, &web, &owner, DeploymentId::new(1)));
     machine.start(many.collect());
-    let service = machine.state.service(&service_key("web")).expect("it is there");
-    let message = &service.events.back().expect("it was recorded").message;
+    let service = machine.state.service(&service_key("web")).expect("the service exists");
+    let message = &service.events.back().expect("an event was recorded").message;
     assert!(message.starts_with("(service web) has started 120 tasks: (task 0000"), "{message}");
     assert!(message.ends_with(" and 100 more."), "{message}");
 }

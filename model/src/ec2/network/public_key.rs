@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn a_key_reads_as_it_is_written_and_nothing_else_is_one() {
         let text = "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=";
-        let key: PublicKey = text.parse().expect("a key");
+        let key: PublicKey = text.parse().expect("the key is valid");
         assert_eq!(key.to_string(), text);
         let others =
             ["", "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg", "YWJj", &format!("{text}\n"), &text[4..]];

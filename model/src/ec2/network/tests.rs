@@ -5,7 +5,7 @@ use crate::command::Command;
 use crate::fixture::{self, Machine};
 
 fn block(text: &str) -> Block {
-    text.parse().expect("a block")
+    text.parse().expect("the CIDR block is valid")
 }
 
 fn placed(number: u128, place: &str) -> Command {
@@ -51,13 +51,19 @@ fn a_block_is_not_given_twice_while_it_is_in_use() {
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
     let mut given = BTreeSet::new();
     for number in 1..=4 {
-        let free = addressing.choose(&machine.state, InstanceId::new(number)).expect("there are four");
+        let free =
+            addressing.choose(&machine.state, InstanceId::new(number)).expect("the range has four blocks");
         assert!(given.insert(free), "{free} is given twice");
         machine.must(placed(number, &free.to_string()));
     }
     assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), None);
     assert!(addressing.choose(&machine.state, InstanceId::new(2)).is_some(), "it keeps its own");
-    let freed = machine.state.instance(InstanceId::new(3)).and_then(|it| it.network).expect("placed").block;
+    let freed = machine
+        .state
+        .instance(InstanceId::new(3))
+        .and_then(|it| it.network)
+        .expect("the instance has a block")
+        .block;
     machine.must(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
     assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), Some(freed));
 }
@@ -67,7 +73,7 @@ fn a_block_of_another_size_is_in_the_way_as_well() {
     let mut machine = Machine::new();
     machine.must(placed(1, "10.0.0.0/23"));
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
-    let free = addressing.choose(&machine.state, InstanceId::new(4)).expect("half is free");
+    let free = addressing.choose(&machine.state, InstanceId::new(4)).expect("half of the range is free");
     assert!(!free.overlaps(block("10.0.0.0/23")), "{free}");
 }
 

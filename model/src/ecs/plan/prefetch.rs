@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_deployment_fetches_on_a_few_hosts_for_each_task() {
         let machine = machine(8, 2);
-        let found = fetched(&machine).expect("it is under way");
+        let found = fetched(&machine).expect("the deployment is in progress");
         assert_eq!(found.instances.len(), 2 * HOSTS_PER_TASK);
         assert_eq!(found.images, ["app:1"]);
     }
@@ -131,7 +131,7 @@ mod tests {
         let task = fixture::service_task(7, 9, &definition, &service, before);
         machine.must(Command::StartTasks(started(&service, task)));
         machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
-        let found = fetched(&machine).expect("it is under way");
+        let found = fetched(&machine).expect("the deployment is in progress");
         assert_eq!(found.instances, [9, 2, 3].map(InstanceId::new));
     }
 

@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn only_hosts_that_isolate_them_and_want_them_get_tasks() {
-        let constraint = Expression::parse(CONSTRAINT).expect("an expression");
+        let constraint = Expression::parse(CONSTRAINT).expect("the constraint is a valid expression");
         let takes = |attributes: &[(&str, Option<&str>)]| {
             let mut instance = fixture::instance(1, "here", 1024, 1024);
             attributes.iter().for_each(|(name, value)| instance.attributes.put(name, *value));

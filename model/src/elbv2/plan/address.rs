@@ -80,7 +80,7 @@ mod tests {
 
     fn apply(state: &mut Installation, command: Command) {
         let entry = Envelope { command, issued_at: Timestamp::default(), traceparent: None };
-        state.apply(state.revision() + 1, &entry).reply.expect("it is applied");
+        state.apply(state.revision() + 1, &entry).reply.expect("the command is accepted");
     }
 
     /// Applies planned commands until the plan is empty. Returns the last octet of each address with the id of the

@@ -33,8 +33,13 @@ pub(crate) fn balanced(world: &mut World) -> String {
         ..Default::default()
     };
     let name = make(world, |state, admission| validate::target_group::create(&group, state, admission));
-    let arn =
-        world.state.elb().groups().find(|group| group.name == name).expect("made").arn(world.state.scope());
+    let arn = world
+        .state
+        .elb()
+        .groups()
+        .find(|group| group.name == name)
+        .expect("the target group was created")
+        .arn(world.state.scope());
     make(world, |state, admission| validate::create_balancer(&balancer("web"), state, admission));
     let listener = listener(world, "web", &arn);
     make(world, |state, admission| validate::listener::create(&listener, state, admission));
@@ -46,7 +51,12 @@ fn balancer(name: &str) -> pb::CreateLoadBalancerRequest {
 }
 
 fn listener(world: &World, balancer: &str, group: &str) -> pb::CreateListenerRequest {
-    let found = world.state.elb().balancers().find(|known| known.name == balancer).expect("made");
+    let found = world
+        .state
+        .elb()
+        .balancers()
+        .find(|known| known.name == balancer)
+        .expect("the load balancer was created");
     pb::CreateListenerRequest {
         load_balancer_arn: Some(found.arn(world.state.scope())),
         protocol: Some("HTTP".into()),
@@ -62,8 +72,8 @@ fn listener(world: &World, balancer: &str, group: &str) -> pb::CreateListenerReq
 
 pub(crate) fn make<T>(world: &mut World, decide: impl FnOnce(&State, &mut Admission) -> Decided<T>) -> T {
     let mut admission = world.admission();
-    let (subject, command) = decide(&world.state, &mut admission).expect("admitted");
-    assert_eq!(world.apply(command.expect("something is made")), Outcome::Applied);
+    let (subject, command) = decide(&world.state, &mut admission).expect("the request is valid");
+    assert_eq!(world.apply(command.expect("the request yields a command")), Outcome::Applied);
     subject
 }
 
@@ -126,7 +136,7 @@ fn what_is_made_twice_is_made_once_and_what_is_used_stays() {
     let group = balanced(&mut world);
     let mut admission = world.admission();
     let again = validate::listener::create(&listener(&world, "web", &group), &world.state, &mut admission);
-    assert_eq!(again.expect("admitted").1, None);
+    assert_eq!(again.expect("the request is valid").1, None);
     let in_use = validate::target_group::delete(
         &pb::DeleteTargetGroupRequest { target_group_arn: Some(group.clone()) },
         &world.state,
@@ -143,14 +153,20 @@ fn a_task_stays_behind_the_load_balancers_of_its_revision() {
     let key = vpc(&mut world);
     let group = balanced(&mut world);
     create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
-        .expect("made");
-    let service = |world: &World| Arc::clone(world.state.services().next().expect("made"));
+        .expect("the service is created");
+    let service = |world: &World| Arc::clone(world.state.services().next().expect("the service was created"));
     let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
     let before = service(&world);
-    let task = fixture::service_task(1, 1, &definition, &before, before.primary().expect("new").id);
+    let task = fixture::service_task(
+        1,
+        1,
+        &definition,
+        &before,
+        before.primary().expect("a new service has a primary deployment").id,
+    );
     let request = message(&json!({"service": "web", "loadBalancers": []}));
     let mut admission = world.admission();
-    let (_, command) = service::update(&request, &world.state, &mut admission).expect("admitted");
+    let (_, command) = service::update(&request, &world.state, &mut admission).expect("the request is valid");
     world.apply(command);
     let after = service(&world);
     assert_eq!(after.deployments.len(), 2, "the others come with a deployment");
@@ -188,14 +204,15 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
     let theirs = message(&with(&own, json!({"loadBalancers": behind})));
     let refused = verdict(service::create(&theirs, &world.state, &mut admission));
     assert!(refused.contains("on the task sets"), "{refused}");
-    let (_, command) = service::create(&message(&own), &world.state, &mut admission).expect("admitted");
+    let (_, command) =
+        service::create(&message(&own), &world.state, &mut admission).expect("the request is valid");
     world.apply(command);
     let request = message(&json!({
         "cluster": "default", "service": "web", "taskDefinition": "web", "loadBalancers": behind,
         "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-1"]}},
     }));
     let (_, set) = make(&mut world, |state, admission| task_set::create(&request, state, admission));
-    let service = Arc::clone(world.state.services().next().expect("made"));
+    let service = Arc::clone(world.state.services().next().expect("the service was created"));
     let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
     let task = fixture::service_task(1, 1, &definition, &service, set);
     assert!(service.is_balanced() && service.balancers_of(&task).count() == 1, "{service:?}");
@@ -205,18 +222,23 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
 fn a_port_that_is_taken_is_had_at_an_address_of_its_own() {
     let mut world = World::new();
     let group = balanced(&mut world);
-    world.pool = Pool::new(vec!["127.1.0.0/24".parse().expect("a block")]);
+    world.pool = Pool::new(vec!["127.1.0.0/24".parse().expect("a valid CIDR block")]);
     make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
     let asked = listener(&world, "other", &group);
     make(&mut world, |state, admission| validate::listener::create(&asked, state, admission));
     let address = |world: &World, name: &str| {
-        let found = world.state.elb().balancers().find(|known| known.name == name).expect("made");
+        let found = world
+            .state
+            .elb()
+            .balancers()
+            .find(|known| known.name == name)
+            .expect("the load balancer was created");
         found.address.map(|address| address.to_string())
     };
     assert_eq!((address(&world, "web"), address(&world, "other")), (None, Some("127.1.0.1".to_owned())));
     let told: Vec<String> = table(&world.state).listeners.into_iter().map(|one| one.address).collect();
     assert_eq!(told, ["127.1.0.1", ""]);
-    world.pool = Pool::new(vec!["10.0.0.8/32".parse().expect("a block")]);
+    world.pool = Pool::new(vec!["10.0.0.8/32".parse().expect("a valid CIDR block")]);
     make(&mut world, |state, admission| validate::create_balancer(&balancer("third"), state, admission));
     assert_eq!(address(&world, "third").as_deref(), Some("10.0.0.8"));
     let names = Names::of(&world.state).with_balancers(&world.state, "example").whole().balancers;
@@ -260,8 +282,8 @@ fn a_target_group_stays_with_its_load_balancer_as_long_as_one_port_forwards_ther
     let second = pb::CreateListenerRequest { port: Some(81), ..listener(&world, "web", &group) };
     make(&mut world, |state, admission| validate::listener::create(&second, state, admission));
     let elsewhere = |world: &World, port: u16| {
-        let balancer = world.state.elb().balancers().next().expect("made");
-        let found = balancer.listeners.iter().find(|one| one.port == port).expect("made");
+        let balancer = world.state.elb().balancers().next().expect("the load balancer was created");
+        let found = balancer.listeners.iter().find(|one| one.port == port).expect("the listener was created");
         let fixed = pb::FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
         pb::ModifyListenerRequest {
             listener_arn: Some(balancer.listener_arn(found, world.state.scope())),
@@ -276,7 +298,7 @@ fn a_target_group_stays_with_its_load_balancer_as_long_as_one_port_forwards_ther
     let users = |world: &World| world.state.elb().users(&group).count();
     for (port, left) in [(80, 1), (81, 0)] {
         let (_, command) =
-            validate::listener::modify(&elsewhere(&world, port), &world.state).expect("admitted");
+            validate::listener::modify(&elsewhere(&world, port), &world.state).expect("the request is valid");
         world.apply(command);
         assert_eq!(users(&world), left, "after port {port}");
     }

@@ -26,19 +26,19 @@ fn admission() -> Admission {
 fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: NOW, traceparent: None };
     let revision = state.revision() + 1;
-    state.apply(revision, &envelope).reply.expect("applied");
+    state.apply(revision, &envelope).reply.expect("the command is applied");
 }
 
 fn with_group(name: &str) -> Installation {
     let mut state = Installation::default();
     let request = pb::CreateLogGroupRequest { log_group_name: Some(name.into()), ..Default::default() };
-    let ((), command) = create(&request, &state, &mut admission()).expect("accepted");
+    let ((), command) = create(&request, &state, &mut admission()).expect("the request is accepted");
     apply(&mut state, command);
     state
 }
 
 fn name_of_error<T: std::fmt::Debug>(result: Result<T, ApiError>) -> &'static str {
-    result.expect_err("refused").exception.name()
+    result.expect_err("the request is rejected").exception.name()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_group_is_made_once_and_found_by_name_and_arn() {
     assert_eq!(name_of_error(create(&bad, &state, &mut admission())), "InvalidParameterException");
     let arn = state.scope().log_group("/ecs/web");
     for named in ["/ecs/web".to_owned(), arn.clone(), format!("{arn}:*")] {
-        assert_eq!(find(None, Some(&named), &state).expect("found").name, "/ecs/web");
+        assert_eq!(find(None, Some(&named), &state).expect("the group is found").name, "/ecs/web");
     }
     let elsewhere = "arn:aws:logs:eu-west-1:000000000000:log-group:/ecs/web";
     assert_eq!(name_of_error(find(None, Some(elsewhere), &state)), "ResourceNotFoundException");
@@ -65,23 +65,23 @@ fn retention_and_tags_change_a_group_and_only_as_they_may() {
         retention_in_days: Some(days),
     };
     assert_eq!(name_of_error(put_retention(&retain(2), &state)), "InvalidParameterException");
-    let ((), command) = put_retention(&retain(7), &state).expect("accepted");
+    let ((), command) = put_retention(&retain(7), &state).expect("the request is accepted");
     apply(&mut state, command);
-    assert_eq!(state.log_group("g").expect("there").retention_days, Some(7));
+    assert_eq!(state.log_group("g").expect("the group exists").retention_days, Some(7));
     let arn = state.scope().log_group("g");
     let tag = pb::TagResourceRequest {
         resource_arn: Some(arn.clone()),
         tags: BTreeMap::from([("team".into(), "a".into())]),
     };
-    let ((), command) = super::tag(&tag, &state).expect("accepted");
+    let ((), command) = super::tag(&tag, &state).expect("the request is accepted");
     apply(&mut state, command);
     let request = pb::ListTagsForResourceRequest { resource_arn: Some(arn.clone()) };
-    assert_eq!(tags(&request, &state).expect("found"), tag.tags);
+    assert_eq!(tags(&request, &state).expect("the group exists"), tag.tags);
     let untag = pb::UntagResourceRequest { resource_arn: Some(arn), tag_keys: vec!["team".into()] };
-    let ((), command) = super::untag(&untag, &state).expect("accepted");
+    let ((), command) = super::untag(&untag, &state).expect("the request is accepted");
     apply(&mut state, command);
-    assert!(state.log_group("g").expect("there").tags.is_empty());
-    assert_eq!(state.log_group("g").expect("there").generation, 4);
+    assert!(state.log_group("g").expect("the group exists").tags.is_empty());
+    assert_eq!(state.log_group("g").expect("the group exists").generation, 4);
 }
 
 fn put(events: &[(i64, &str)]) -> pb::PutLogEventsRequest {
@@ -114,7 +114,10 @@ fn a_batch_of_events_keeps_to_its_bounds() {
         assert_eq!(name_of_error(event::put(&put(events), &state, NOW)), "InvalidParameterException");
     }
     assert!(event::put(&put(&vec![(now, "x"); 10_001]), &state, NOW).is_err());
-    assert_eq!(event::put(&put(&[(now, "a"), (now, "b")]), &state, NOW).expect("taken").taken, 0..2);
+    assert_eq!(
+        event::put(&put(&[(now, "a"), (now, "b")]), &state, NOW).expect("the batch is accepted").taken,
+        0..2
+    );
 }
 
 #[test]
@@ -122,17 +125,33 @@ fn events_that_are_too_old_or_too_new_are_left_out_and_told() {
     let mut state = with_group("g");
     let (now, hour) = (NOW.unix_ms(), 3_600_000);
     let old = event::put(&put(&[(now - 15 * 24 * hour, "a"), (now - 14 * 24 * hour, "b")]), &state, NOW);
-    let old = old.expect("taken");
-    assert_eq!((old.taken, old.rejected.expect("told").too_old_log_event_end_index), (1..2, Some(1)));
-    let new = event::put(&put(&[(now, "a"), (now + 3 * hour, "b")]), &state, NOW).expect("taken");
-    assert_eq!((new.taken, new.rejected.expect("told").too_new_log_event_start_index), (0..1, Some(1)));
+    let old = old.expect("the batch is accepted");
+    assert_eq!(
+        (old.taken, old.rejected.expect("the old event is reported as rejected").too_old_log_event_end_index),
+        (1..2, Some(1))
+    );
+    let new =
+        event::put(&put(&[(now, "a"), (now + 3 * hour, "b")]), &state, NOW).expect("the batch is accepted");
+    assert_eq!(
+        (
+            new.taken,
+            new.rejected.expect("the future event is reported as rejected").too_new_log_event_start_index
+        ),
+        (0..1, Some(1))
+    );
     let retain =
         pb::PutRetentionPolicyRequest { log_group_name: Some("g".into()), retention_in_days: Some(1) };
-    let ((), command) = put_retention(&retain, &state).expect("accepted");
+    let ((), command) = put_retention(&retain, &state).expect("the request is accepted");
     apply(&mut state, command);
     let expired = event::put(&put(&[(now - 25 * hour, "a"), (now - 2 * hour, "b")]), &state, NOW);
-    let expired = expired.expect("taken");
-    assert_eq!((expired.taken, expired.rejected.expect("told").expired_log_event_end_index), (1..2, Some(1)));
+    let expired = expired.expect("the batch is accepted");
+    assert_eq!(
+        (
+            expired.taken,
+            expired.rejected.expect("the expired event is reported as rejected").expired_log_event_end_index
+        ),
+        (1..2, Some(1))
+    );
 }
 
 #[test]
@@ -145,17 +164,19 @@ fn a_reader_goes_on_where_it_was_and_keeps_its_token_at_the_end() {
         start_from_head: Some(start_from_head),
         ..Default::default()
     };
-    let head = event::get(&request(None, true), &state, NOW).expect("valid");
+    let head = event::get(&request(None, true), &state, NOW).expect("the request is valid");
     assert!(!head.events.descending);
     let seen = (Position::at(10), Position::at(20));
     let (forward, backward) = head.tokens(Some(seen));
-    let next = event::get(&request(Some(forward.clone()), true), &state, NOW).expect("valid");
+    let next =
+        event::get(&request(Some(forward.clone()), true), &state, NOW).expect("the forward token is valid");
     assert_eq!(next.events.from, Some(Position::at(20).next().to_message()));
     assert_eq!(next.tokens(None).0, forward, "nothing new: the same token");
-    let before = event::get(&request(Some(backward), true), &state, NOW).expect("valid");
+    let before =
+        event::get(&request(Some(backward), true), &state, NOW).expect("the backward token is valid");
     assert!(before.events.descending);
     assert_eq!(before.events.until, Some(Position::at(10).to_message()));
-    assert!(event::get(&request(None, false), &state, NOW).expect("valid").events.descending);
+    assert!(event::get(&request(None, false), &state, NOW).expect("the request is valid").events.descending);
     assert!(event::get(&request(Some("x/1".into()), false), &state, NOW).is_err());
 }
 
@@ -164,7 +185,7 @@ fn a_reader_at_the_end_keeps_its_token_though_all_it_read_has_expired() {
     let mut state = with_group("g");
     let retain =
         pb::PutRetentionPolicyRequest { log_group_name: Some("g".into()), retention_in_days: Some(1) };
-    let ((), command) = put_retention(&retain, &state).expect("accepted");
+    let ((), command) = put_retention(&retain, &state).expect("the request is accepted");
     apply(&mut state, command);
     let two_days_ago = Position::at(NOW.unix_ms() - 48 * 3_600_000);
     let token = format!("f/{}", two_days_ago.to_text());
@@ -175,7 +196,7 @@ fn a_reader_at_the_end_keeps_its_token_though_all_it_read_has_expired() {
         start_from_head: Some(true),
         ..Default::default()
     };
-    let read = event::get(&request, &state, NOW).expect("valid");
+    let read = event::get(&request, &state, NOW).expect("the request is valid");
     assert_eq!(read.tokens(None).0, token, "whoever reads until it stays the same would never stop");
 }
 
@@ -187,7 +208,7 @@ fn a_pattern_for_names_of_groups_minds_their_case() {
             log_group_name_pattern: Some(pattern.into()),
             ..Default::default()
         };
-        describe(&request, &state).expect("valid").items.len()
+        describe(&request, &state).expect("the request is valid").items.len()
     };
     assert_eq!((found("taLo"), found("datalogs")), (1, 0));
 }
@@ -201,9 +222,10 @@ fn a_filter_says_what_is_wrong_with_its_pattern() {
         end_time: Some(5),
         ..Default::default()
     };
-    let read = event::filter(&request("ERROR"), &state, NOW).expect("valid");
+    let read = event::filter(&request("ERROR"), &state, NOW).expect("the pattern is valid");
     assert_eq!(read.events.until, Some(Position::at(6).to_message()), "the end is in it");
-    let refused = event::filter(&request("{ $.a = "), &state, NOW).expect_err("refused");
+    let refused =
+        event::filter(&request("{ $.a = "), &state, NOW).expect_err("the incomplete pattern is rejected");
     assert!(refused.message.starts_with("Invalid filter pattern"), "{refused}");
 }
 
@@ -215,10 +237,10 @@ fn a_protected_group_stays_until_it_is_protected_no_more() {
         deletion_protection_enabled: Some(is_protected),
     };
     let delete = pb::DeleteLogGroupRequest { log_group_name: Some("g".into()) };
-    let ((), command) = super::protect(&protect(true), &state).expect("accepted");
+    let ((), command) = super::protect(&protect(true), &state).expect("the request is accepted");
     apply(&mut state, command);
     assert_eq!(super::delete(&delete, &state).unwrap_err().exception, Exception::Validation);
-    let ((), command) = super::protect(&protect(false), &state).expect("accepted");
+    let ((), command) = super::protect(&protect(false), &state).expect("the request is accepted");
     apply(&mut state, command);
     assert!(super::delete(&delete, &state).is_ok());
 }

@@ -13,7 +13,7 @@ fn zone(world: &mut World, name: &str) -> String {
         ..Default::default()
     };
     let mut admission = world.admission();
-    let (id, command) = create(&request, &world.state, &mut admission).expect("a zone");
+    let (id, command) = create(&request, &world.state, &mut admission).expect("the zone is created");
     world.apply(command);
     id
 }
@@ -42,7 +42,7 @@ fn batch(world: &World, id: &str, changes: &[&str]) -> Accepted<String> {
 fn a_batch_is_checked_as_a_whole() {
     let mut world = World::new();
     let id = zone(&mut world, "Shop.test.");
-    world.apply(batch(&world, &id, &["CREATE WWW.shop.test A 10.0.0.1"]).expect("a record").1);
+    world.apply(batch(&world, &id, &["CREATE WWW.shop.test A 10.0.0.1"]).expect("the record is accepted").1);
     let rows: [(&[&str], &str); 9] = [
         (&["CREATE www.shop.test. A 10.0.0.2"], "already exists"),
         (&["DELETE www.shop.test A 10.0.0.2"], "do not match"),
@@ -66,7 +66,9 @@ fn concurrent_changes_conflict_only_over_the_same_record_set() {
     let mut world = World::new();
     let id = zone(&mut world, "shop.test");
     let [first, same, other] = ["a", "a", "b"].map(|name| {
-        batch(&world, &id, &[&format!("CREATE {name}.shop.test A 10.0.0.1")]).expect("a record").1
+        batch(&world, &id, &[&format!("CREATE {name}.shop.test A 10.0.0.1")])
+            .expect("the record is accepted")
+            .1
     });
     world.apply(first);
     world.apply(other);
@@ -79,7 +81,7 @@ fn agents_are_told_only_what_changed_and_a_deleted_zone_leaves_nothing() {
     let id = zone(&mut world, "shop.test");
     let mut step = |change: &str| {
         let (before, mut news) = (world.state.route53().clone(), wire::Names::default());
-        world.apply(batch(&world, &id, &[change]).expect("a change").1);
+        world.apply(batch(&world, &id, &[change]).expect("the change is accepted").1);
         world.state.route53().add_news(&before, "us-east-1", &mut news);
         assert_eq!(news.hosted, None);
         [news.records, news.gone_records]
@@ -87,6 +89,6 @@ fn agents_are_told_only_what_changed_and_a_deleted_zone_leaves_nothing() {
     };
     assert_eq!(step("UPSERT *.shop.test A 10.0.0.1"), ["*.shop.test", ""]);
     assert_eq!(step("DELETE \\052.shop.test A 10.0.0.1"), ["", "*.shop.test"]);
-    world.apply(edit(&id, Edit::Delete, &world.state).expect("it is empty").1);
+    world.apply(edit(&id, Edit::Delete, &world.state).expect("an empty zone can be deleted").1);
     assert_eq!(*world.state.route53(), route53::Tables::default());
 }

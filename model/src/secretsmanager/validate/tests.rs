@@ -18,17 +18,19 @@ fn create(name: &str) -> pb::CreateSecretRequest {
 fn the_first_version_is_the_current_one_whatever_else_it_is() {
     let mut world = World::new();
     let mut admission = world.admission();
-    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission).expect("made");
-    world.apply(command.expect("it is new"));
+    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission)
+        .expect("the create request is valid");
+    world.apply(command.expect("a new secret needs a command"));
     let request = pb::PutSecretValueRequest {
         secret_id: Some("s".to_owned()),
         secret_string: Some("value".to_owned()),
         version_stages: vec!["BLUE".to_owned()],
         ..Default::default()
     };
-    let (_, command) = validate::put(&request, &SEALED, &world.state, &mut admission).expect("put");
-    world.apply(command.expect("it is new"));
-    let known = world.state.secret("s").expect("there");
+    let (_, command) =
+        validate::put(&request, &SEALED, &world.state, &mut admission).expect("the put request is valid");
+    world.apply(command.expect("a new version needs a command"));
+    let known = world.state.secret("s").expect("the secret exists");
     assert!(known.version(None, Some(CURRENT)).is_some() && known.version(None, Some("BLUE")).is_some());
 }
 
@@ -36,17 +38,19 @@ fn the_first_version_is_the_current_one_whatever_else_it_is() {
 fn a_stage_that_is_given_twice_is_stored_once() {
     let mut world = World::new();
     let mut admission = world.admission();
-    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission).expect("made");
-    world.apply(command.expect("it is new"));
+    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission)
+        .expect("the create request is valid");
+    world.apply(command.expect("a new secret needs a command"));
     let request = pb::PutSecretValueRequest {
         secret_id: Some("s".to_owned()),
         secret_string: Some("value".to_owned()),
         version_stages: vec![CURRENT.to_owned(); 2],
         ..Default::default()
     };
-    let (_, command) = validate::put(&request, &SEALED, &world.state, &mut admission).expect("put");
-    world.apply(command.expect("it is new"));
-    assert_eq!(world.state.secret("s").expect("there").versions[0].stages, [CURRENT]);
+    let (_, command) =
+        validate::put(&request, &SEALED, &world.state, &mut admission).expect("the put request is valid");
+    world.apply(command.expect("a new version needs a command"));
+    assert_eq!(world.state.secret("s").expect("the secret exists").versions[0].stages, [CURRENT]);
 }
 
 #[test]
@@ -69,13 +73,14 @@ fn what_is_taken_is_kept_or_refused() {
     let request = pb::CreateSecretRequest { add_replica_regions: vec![elsewhere], ..create("r") };
     assert!(validate::create(&request, &SEALED, &world.state, &mut admission).is_err());
     for name in ["a", "b"] {
-        let made = validate::create(&create(name), &SEALED, &world.state, &mut admission).expect("made");
-        world.apply(made.1.expect("it is new"));
+        let made = validate::create(&create(name), &SEALED, &world.state, &mut admission)
+            .expect("the create request is valid");
+        world.apply(made.1.expect("a new secret needs a command"));
     }
     let listed = |order: &str| {
         let (sort_by, sort_order) = (Some("name".to_owned()), Some(order.to_owned()));
         let request = pb::ListSecretsRequest { sort_by, sort_order, ..Default::default() };
-        let page = validate::list(&request, &world.state).expect("listed");
+        let page = validate::list(&request, &world.state).expect("the list request is valid");
         page.items.iter().map(|secret| secret.name.clone()).collect::<Vec<_>>()
     };
     assert_eq!((listed("asc"), listed("desc")), (vec!["a".into(), "b".into()], vec!["b".into(), "a".into()]));

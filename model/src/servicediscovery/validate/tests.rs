@@ -31,7 +31,7 @@ fn namespace(kind: Kind, name: &str) -> NewNamespace<'_> {
 /// Creates a namespace `prod` with the Cloud Map service `api`, and returns the service's id.
 fn api(world: &mut World, records: &[&str]) -> String {
     make(world, |state, admission| names::create(&namespace(Kind::Private, "prod"), state, admission));
-    let id = world.state.discovery().namespaces().next().expect("made").id.clone();
+    let id = world.state.discovery().namespaces().next().expect("the namespace was created").id.clone();
     let record = |kind: &&str| pb::DnsRecord { r#type: Some((*kind).into()), ttl: Some(60) };
     let request = pb::CreateServiceRequest {
         name: Some("api".into()),
@@ -47,7 +47,13 @@ fn api(world: &mut World, records: &[&str]) -> String {
 
 /// Creates an ECS service `web` whose tasks are registered under `api.prod`.
 fn registered(world: &mut World, registry: Json) -> Result<ServiceKey, crate::core::error::ApiError> {
-    let arn = world.state.discovery().names().next().expect("made").arn(world.state.scope());
+    let arn = world
+        .state
+        .discovery()
+        .names()
+        .next()
+        .expect("the Cloud Map service was created")
+        .arn(world.state.scope());
     let request = json!({
         "serviceName": "web", "taskDefinition": "web", "desiredCount": 1,
         "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-1"]}},
@@ -71,11 +77,13 @@ fn vpc(world: &mut World) {
 /// Starts a task of the ECS service and reports it as running at 10.0.0.7.
 fn running(world: &mut World) -> (TaskId, InstanceId) {
     let host = world.instance("default");
-    let service = Arc::clone(world.state.services().next().expect("made"));
-    let definition = Arc::clone(world.state.task_definition(&service.task_definition).expect("registered"));
+    let service = Arc::clone(world.state.services().next().expect("the ECS service was created"));
+    let definition = Arc::clone(
+        world.state.task_definition(&service.task_definition).expect("the task definition is registered"),
+    );
     let needed = definition.facts.required_attributes.iter().map(|name| (name.as_str(), None));
     world.apply(Command::PutAttributes(vec![(host, needed.collect())]));
-    let deployment = service.primary().expect("new").id;
+    let deployment = service.primary().expect("a new service has a primary deployment").id;
     let task = fixture::service_task(1, host.number(), &definition, &service, deployment);
     let (id, by) = (task.id, Some((service.key.clone(), service.generation)));
     world.apply(Command::StartTasks(StartTasks { service: by, tasks: vec![task] }));
@@ -86,7 +94,7 @@ fn running(world: &mut World) -> (TaskId, InstanceId) {
 }
 
 fn stop(world: &mut World, id: TaskId) {
-    let service = Arc::clone(world.state.services().next().expect("made"));
+    let service = Arc::clone(world.state.services().next().expect("the ECS service was created"));
     let by = Some((service.key.clone(), service.generation));
     let (code, reason) = (StopCode::ServiceSchedulerInitiated, String::new());
     world.apply(Command::StopTasks(StopTasks { service: by, tasks: vec![id], code, reason }));
@@ -103,11 +111,12 @@ fn a_task_is_found_as_long_as_it_runs_and_stops_once_its_name_is_forgotten() {
     let mut world = World::new();
     let id = api(&mut world, &["A", "SRV"]);
     vpc(&mut world);
-    registered(&mut world, json!({"containerName": "web", "containerPort": 8080})).expect("made");
+    registered(&mut world, json!({"containerName": "web", "containerPort": 8080}))
+        .expect("the ECS service is created");
     assert_eq!(told(&world), Vec::<String>::new());
     let (task, _) = running(&mut world);
     assert_eq!(told(&world), ["api.prod 10.0.0.7:8080"]);
-    let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("there"));
+    let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("the task exists"));
     assert_eq!(awaited, [8080], "before somebody listens it is not running");
     let delete = pb::DeleteServiceRequest { id: Some(id.clone()) };
     let in_use = "ResourceInUse: Service contains registered instances; delete the instances before deleting the service";
@@ -126,7 +135,11 @@ fn a_task_is_found_as_long_as_it_runs_and_stops_once_its_name_is_forgotten() {
     world.apply(Command::NoteStandings(vec![StandingNote { task, standing: Standing::Healthy }]));
     stop(&mut world, task);
     assert_eq!(told(&world), Vec::<String>::new(), "it is gone from the names at once");
-    assert_eq!(world.state.task(task).expect("there").told(), DesiredStatus::Running, "and goes on");
+    assert_eq!(
+        world.state.task(task).expect("the task exists").told(),
+        DesiredStatus::Running,
+        "and goes on"
+    );
     assert_eq!((noted(&world, 5), noted(&world, 6)), (None, Some(Standing::Released)));
     assert_eq!(verdict(name::delete(&delete, &world.state)), "ok", "nobody has to wait for it");
 }
@@ -159,7 +172,7 @@ fn a_registry_is_one_that_the_tasks_can_be_in() {
         assert_eq!(verdict(registered(&mut world, change)), expected);
     }
     let (task, _) = running(&mut world);
-    let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("there"));
+    let awaited = instances::awaited_ports(&world.state, world.state.task(task).expect("the task exists"));
     assert_eq!(awaited, Vec::<u32>::new(), "nobody listens for datagrams");
 }
 
@@ -176,7 +189,12 @@ fn a_name_belongs_to_its_namespace_and_its_namespace_to_the_account() {
         let made = names::create(&namespace(kind, name), &world.state, &mut admission);
         assert!(verdict(made).starts_with("InvalidInput"), "{name:?}");
     }
-    let arn = world.state.discovery().name(&id).expect("made").arn(world.state.scope());
+    let arn = world
+        .state
+        .discovery()
+        .name(&id)
+        .expect("the Cloud Map service was created")
+        .arn(world.state.scope());
     let elsewhere = arn.replace("us-east-1", "eu-west-1");
     let rows =
         [(id, "ok"), (arn, "ok"), (elsewhere, "ServiceNotFound"), ("srv-x".to_owned(), "ServiceNotFound")];
@@ -210,7 +228,7 @@ fn who_is_registered_by_hand_is_found_with_what_was_said() {
     assert_eq!(told(&world), ["api.prod 10.0.0.2:0", "api.prod 10.0.0.1:0"]);
     let discover = |member: &str, value: &str| {
         let asked = message_of(member, value);
-        let found = instance::discover(&asked, &world.state).expect("found");
+        let found = instance::discover(&asked, &world.state).expect("the Cloud Map service is found");
         found.instances.iter().map(|one| one.instance_id().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(discover("query", "old"), ["old"]);

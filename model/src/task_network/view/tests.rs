@@ -43,7 +43,7 @@ impl World {
         instance.version = self.machine.revision + 1;
         instance.network = Some(Place {
             address: Ipv4Addr::new(10, 0, 0, host),
-            block: format!("100.64.{number}.0/24").parse().expect("a block"),
+            block: format!("100.64.{number}.0/24").parse().expect("the text is a valid CIDR block"),
             public_key: (key > 0).then(|| PublicKey::new([key; 32])),
         });
         self.apply(Command::RegisterInstance(Box::new(instance)));
@@ -51,7 +51,7 @@ impl World {
 
     fn put_group(&mut self, number: u64, names: u64) {
         let peer = match names {
-            0 => Peer::Addresses("0.0.0.0/0".parse::<Block>().expect("a block")),
+            0 => Peer::Addresses("0.0.0.0/0".parse::<Block>().expect("the text is a valid CIDR block")),
             names => Peer::Group(format!("sg-{names}")),
         };
         let group = SecurityGroup {
@@ -87,7 +87,7 @@ impl World {
 
     /// Creates a subnet in one of two VPCs.
     fn put_subnet(&mut self, dice: &mut Dice) {
-        let number = u8::try_from(dice.below(2)).expect("it is small");
+        let number = u8::try_from(dice.below(2)).expect("the number fits in u8");
         let cidr = Block::around(Ipv4Addr::new(10, number + 1, 0, 0), 24);
         let none = Association { id: String::new(), target: String::new() };
         let subnet = Subnet::new(format!("vpc-{number}"), Some(cidr), "a".to_owned(), none);
@@ -102,7 +102,7 @@ impl World {
         let mut service = fixture::service(&format!("s{}", dice.below(2)), 1, &self.definition.key);
         let service_registries = dice.percent(50).then(Default::default).into_iter().collect();
         service.spec = Wire::new(berth_proto::ecs::v1::Service { service_registries, ..Default::default() });
-        let last = u8::try_from(dice.below(6)).expect("it is small");
+        let last = u8::try_from(dice.below(6)).expect("the number fits in u8");
         let number = u128::from_be_bytes([last / 2 + 1; 16]) + u128::from(last);
         let mut task =
             fixture::service_task(number, on.into(), &self.definition, &service, service.deployments[0].id);
@@ -125,7 +125,7 @@ impl World {
         if self.machine.state.instance(InstanceId::new(on.into())).is_none() {
             return;
         }
-        let number = u128::try_from(self.tasks.len()).expect("a few") + 1;
+        let number = u128::try_from(self.tasks.len()).expect("the task count fits in u128") + 1;
         let mut task = fixture::task(number, on.into(), &self.definition, "family:web");
         let security_groups = groups.iter().map(|group| format!("group{group}")).collect();
         task.network = Some(Arc::new(Membership { subnets: Vec::new(), security_groups }));
@@ -142,7 +142,7 @@ impl World {
     }
 
     fn step(&mut self, dice: &mut Dice) {
-        let byte = |dice: &mut Dice, bound| u8::try_from(dice.below(bound)).expect("it is small");
+        let byte = |dice: &mut Dice, bound| u8::try_from(dice.below(bound)).expect("the number fits in u8");
         match dice.below(14) {
             11 => self.put_subnet(dice),
             12 | 13 => self.change_service(dice),
@@ -176,7 +176,7 @@ impl World {
         if dice.percent(30) {
             return self.machine.end(task);
         }
-        let address = Ipv4Addr::new(100, 64, 1, u8::try_from(dice.below(4)).expect("it is small"));
+        let address = Ipv4Addr::new(100, 64, 1, u8::try_from(dice.below(4)).expect("the number fits in u8"));
         self.machine.observe(task, |observed| observed.address = Some(address));
     }
 }
@@ -286,7 +286,7 @@ fn an_agent_hears_of_the_others_that_have_blocks() {
     world.place(2, 2, 0);
     world.machine.register(fixture::instance(3, "a", 1024, 1024));
     let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
-    let told = fleet.whole(None, id(1)).expect("it has a block");
+    let told = fleet.whole(None, id(1)).expect("the instance has an address block");
     assert_eq!((told.range.as_str(), told.block.as_str()), ("100.64.0.0/10", "100.64.1.0/24"));
     let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.block, &*peer.address)).collect();
     assert_eq!(peers, [("100.64.2.0/24", "10.0.0.2")]);
@@ -308,13 +308,14 @@ fn where_everything_is_encrypted_only_those_with_keys_hear_of_each_other() {
         world.place(number, u8::try_from(number).unwrap(), key);
     }
     let encrypted = Fleet::of(&world.machine.state, Addressing { encrypted: true, ..Addressing::DEFAULT });
-    let told = encrypted.whole(None, id(1)).expect("it has a block");
+    let told = encrypted.whole(None, id(1)).expect("the instance has an address block");
     let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.address, &*peer.public_key)).collect();
     assert_eq!((told.encrypted, peers), (true, vec![("10.0.0.2", &*PublicKey::new([2; 32]).to_string())]));
-    let told = encrypted.whole(None, id(3)).expect("it has a block");
+    let told = encrypted.whole(None, id(3)).expect("the instance has an address block");
     assert_eq!((told.encrypted, told.peers, told.block), (true, Vec::new(), "100.64.3.0/24".to_owned()));
-    let open =
-        Fleet::of(&world.machine.state, Addressing::DEFAULT).whole(None, id(1)).expect("it has a block");
+    let open = Fleet::of(&world.machine.state, Addressing::DEFAULT)
+        .whole(None, id(1))
+        .expect("the instance has an address block");
     assert!(open.peers.len() == 2 && open.peers.iter().all(|peer| peer.public_key.is_empty()));
 }
 
@@ -351,7 +352,11 @@ fn who_lets_in_a_load_balancer_lets_in_the_hosts_that_it_is_on() {
     world.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
     world.start(1, &[2]);
     let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
-    let told = fleet.whole(None, InstanceId::new(1)).expect("it has addresses");
-    let door = told.security_groups.iter().find(|group| group.group_id == "sg-1").expect("it is named");
+    let told = fleet.whole(None, InstanceId::new(1)).expect("the instance has an address block");
+    let door = told
+        .security_groups
+        .iter()
+        .find(|group| group.group_id == "sg-1")
+        .expect("a rule refers to sg-1, so the agent receives it");
     assert_eq!(door.members, ["10.0.0.1", "10.0.0.2", "100.64.1.0", "100.64.2.0"]);
 }

@@ -60,22 +60,26 @@ fn expected(name: &str) -> &'static str {
 fn fixtures() -> Vec<(String, Json)> {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/task-definitions");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
-        .expect("the fixtures")
-        .map(|entry| entry.expect("an entry").path())
+        .expect("the fixture directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
         .collect();
     files.sort();
     assert!(files.len() >= 40);
     let read = |path: PathBuf| {
-        let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        (name, serde_json::from_slice(&std::fs::read(&path).expect("a file")).expect("JSON"))
+        let name = path.file_stem().expect("the fixture has a file name").to_string_lossy().into_owned();
+        (
+            name,
+            serde_json::from_slice(&std::fs::read(&path).expect("the fixture is readable"))
+                .expect("the fixture is valid JSON"),
+        )
     };
     files.into_iter().map(read).collect()
 }
 
 /// Converts a fixture into the request that a deploy tool would send, without the read-only fields.
 fn request(json: &Json) -> Result<pb::RegisterTaskDefinitionRequest, String> {
-    let mut members = json.as_object().expect("an object").clone();
+    let mut members = json.as_object().expect("the fixture is a JSON object").clone();
     members.retain(|name, _| !DESCRIBED.contains(&name.as_str()));
     try_message(&Json::Object(members))
 }
@@ -112,7 +116,7 @@ fn require_the_attributes_that_ecs_computed() {
             continue;
         };
         let Ok(key) = world.try_register_message(&request) else { continue };
-        let definition = world.state.task_definition(&key).expect("registered");
+        let definition = world.state.task_definition(&key).expect("the task definition was just registered");
         let recorded: BTreeSet<&str> =
             recorded.iter().filter_map(|attribute| attribute["name"].as_str()).collect();
         let computed: BTreeSet<&str> =
@@ -136,7 +140,7 @@ fn are_compatible_with_the_launch_types_that_ecs_listed() {
             continue;
         };
         let Ok(key) = world.try_register_message(&request) else { continue };
-        let definition = world.state.task_definition(&key).expect("registered");
+        let definition = world.state.task_definition(&key).expect("the task definition was just registered");
         let computed: BTreeSet<&str> =
             definition.definition.compatibilities().map(AwsName::aws_name).collect();
         let recorded: BTreeSet<&str> = recorded.iter().filter_map(Json::as_str).collect();

@@ -9,28 +9,32 @@ use prost_reflect::{
 };
 use serde_json::Value as Json;
 
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the schema"));
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the built-in descriptor set is valid")
+});
 
 /// Returns the descriptor of the message type `name` in the ECS package.
 pub(super) fn descriptor(name: &str) -> MessageDescriptor {
-    POOL.get_message_by_name(&format!("berth.ecs.v1.{name}")).expect("a message of the schema")
+    POOL.get_message_by_name(&format!("berth.ecs.v1.{name}")).expect("the schema defines this message type")
 }
 
 /// Converts AWS JSON to a message of type `M`. Panics if the JSON does not match the schema.
 pub(crate) fn message<M: Message + Default>(json: &Json) -> M {
-    try_message(json).expect("JSON of this message")
+    try_message(json).expect("the JSON matches the message schema")
 }
 
 /// Converts AWS JSON to a message of type `M`, or returns a description of the mismatch with the schema.
 pub(super) fn try_message<M: Message + Default>(json: &Json) -> Result<M, String> {
     let name = std::any::type_name::<M>().replace("berth_proto", "berth").replace("::", ".");
-    Ok(typed(&dynamic(&POOL.get_message_by_name(&name).expect("a message of the schema"), json)?))
+    Ok(typed(&dynamic(
+        &POOL.get_message_by_name(&name).expect("the schema defines this message type"),
+        json,
+    )?))
 }
 
 /// Converts a dynamic message to the generated type `M`.
 pub(super) fn typed<M: Message + Default>(message: &DynamicMessage) -> M {
-    M::decode(message.encode_to_vec().as_slice()).expect("the same schema")
+    M::decode(message.encode_to_vec().as_slice()).expect("both messages have the same schema")
 }
 
 /// Converts a JSON object to a dynamic message of type `kind`.

@@ -64,8 +64,8 @@ impl Chaos {
     }
 
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        let at = self.below(u64::try_from(from.len()).expect("few"));
-        from[usize::try_from(at).expect("few")]
+        let at = self.below(u64::try_from(from.len()).expect("the length fits in u64"));
+        from[usize::try_from(at).expect("the index fits in usize")]
     }
 
     fn message(&mut self, kind: &MessageDescriptor, depth: u32) -> DynamicMessage {
@@ -116,8 +116,11 @@ impl Chaos {
             Kind::Uint64 => Value::U64(u64::try_from(number).unwrap_or(u64::MAX)),
             Kind::Double => Value::F64(f64::NAN),
             Kind::Enum(kind) => {
-                let known = i64::try_from(kind.values().len()).expect("few");
-                Value::EnumNumber(i32::try_from(number.rem_euclid(known + 1)).expect("few"))
+                let known =
+                    i64::try_from(kind.values().len()).expect("the number of enum values fits in i64");
+                Value::EnumNumber(
+                    i32::try_from(number.rem_euclid(known + 1)).expect("the enum number fits in i32"),
+                )
             }
             _ => return None,
         })
@@ -126,7 +129,10 @@ impl Chaos {
     /// Sets one random field, at any depth of an existing message, to a random value.
     fn disturb(&mut self, message: &mut DynamicMessage, depth: u32) {
         let fields: Vec<FieldDescriptor> = message.descriptor().fields().collect();
-        let at = usize::try_from(self.below(u64::try_from(fields.len()).expect("few"))).expect("few");
+        let at = usize::try_from(
+            self.below(u64::try_from(fields.len()).expect("the number of fields fits in u64")),
+        )
+        .expect("the index fits in usize");
         let field = &fields[at];
         if depth < DEPTH && message.has_field(field) && self.below(4) != 0 {
             match message.get_field_mut(field) {
@@ -185,12 +191,13 @@ fn registers_again(world: &mut World, request: &pb::RegisterTaskDefinitionReques
         return false;
     };
     world.apply(command);
-    let described = world.state.task_definition(&first).expect("registered").clone();
+    let described =
+        world.state.task_definition(&first).expect("the task definition was just registered").clone();
     let again = as_request(&described);
-    let (second, command) =
-        task_definition::register(&again, &world.state, &admission).expect("what was described registers");
+    let (second, command) = task_definition::register(&again, &world.state, &admission)
+        .expect("a described task definition can be registered again");
     world.apply(command);
-    let registered = world.state.task_definition(&second).expect("registered");
+    let registered = world.state.task_definition(&second).expect("the task definition was just registered");
     assert_eq!(registered.definition, described.definition);
     assert_eq!(registered.facts, described.facts);
     assert_eq!(registered.tags, described.tags);
@@ -203,7 +210,8 @@ fn furnished() -> World {
     world.web();
     let request = message(&json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 1}));
     let mut admission = world.admission();
-    let (_, command) = service::create(&request, &world.state, &mut admission).expect("a service");
+    let (_, command) =
+        service::create(&request, &world.state, &mut admission).expect("the CreateService request is valid");
     world.apply(command);
     world
 }
@@ -225,7 +233,7 @@ proptest! {
         let requests = fixtures::requests();
         let request = at.get(&requests);
         let mut dynamic = DynamicMessage::new(descriptor("RegisterTaskDefinitionRequest"));
-        dynamic.merge(request.encode_to_vec().as_slice()).expect("the same schema");
+        dynamic.merge(request.encode_to_vec().as_slice()).expect("both messages have the same schema");
         for _ in 0..=chaos.below(3) {
             chaos.disturb(&mut dynamic, 0);
         }

@@ -63,7 +63,7 @@ impl World {
 
     /// Applies a command, and panics if it is rejected.
     pub(crate) fn apply(&mut self, command: Command) -> Outcome {
-        self.try_apply(command).expect("applied")
+        self.try_apply(command).expect("the command is accepted")
     }
 
     pub(crate) fn try_apply(&mut self, command: Command) -> Reply {
@@ -77,8 +77,8 @@ impl World {
     pub(crate) fn cluster(&mut self, name: &str) {
         let mut admission = self.admission();
         let request = message(&json!({"clusterName": name}));
-        let (_, command) =
-            ecs::validate::cluster::create(&request, &self.state, &mut admission).expect("a cluster");
+        let (_, command) = ecs::validate::cluster::create(&request, &self.state, &mut admission)
+            .expect("the CreateCluster request is valid");
         self.apply(command);
     }
 
@@ -98,7 +98,7 @@ impl World {
         }));
         let (id, command) =
             ecs::validate::container_instance::register(&request, &self.state, &mut admission)
-                .expect("an instance");
+                .expect("the RegisterContainerInstance request is valid");
         self.apply(command);
         id
     }
@@ -118,7 +118,7 @@ impl World {
     }
 
     pub(crate) fn register(&mut self, request: &Json) -> TaskDefinitionKey {
-        self.try_register(request).expect("a task definition")
+        self.try_register(request).expect("the task definition is valid")
     }
 
     /// Registers a task definition `web` with one container `web` of 100 MiB.

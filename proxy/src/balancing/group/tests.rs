@@ -26,7 +26,9 @@ fn group(told: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
 fn counts(group: &Group, requests: usize) -> BTreeMap<u16, usize> {
     let (entropy, mut counts) = (Entropy::seeded(7), BTreeMap::new());
     for _ in 0..requests {
-        *counts.entry(group.next(&[], &entropy).expect("a target").address.port()).or_default() += 1;
+        *counts
+            .entry(group.next(&[], &entropy).expect("the group has a target").address.port())
+            .or_default() += 1;
     }
     counts
 }
@@ -39,7 +41,7 @@ fn drawn(told: &wire::TargetGroup, healthy: &[u16], requests: usize) -> BTreeMap
         let health = if is_healthy { TargetHealth::Healthy } else { TargetHealth::Unhealthy };
         target.set_health(health, String::new());
     }
-    let _busy = group.targets()[0].begin().expect("it is registered");
+    let _busy = group.targets()[0].begin().expect("the target is still registered");
     counts(&group, requests)
 }
 
@@ -82,7 +84,7 @@ fn who_is_near_comes_first_until_it_has_too_much() {
     let mut busy = Vec::new();
     let mut counts = BTreeMap::<u16, usize>::new();
     for _ in 0..60 {
-        let next = group.next(&[], &entropy).expect("somebody");
+        let next = group.next(&[], &entropy).expect("the group has a target");
         *counts.entry(next.address.port()).or_default() += 1;
         busy.push(next.begin());
     }
@@ -90,7 +92,11 @@ fn who_is_near_comes_first_until_it_has_too_much() {
     assert!(counts[&2] > 3, "they have too much at some point: {counts:?}");
     (0..5).for_each(|_| group.targets()[0].note_connection(false));
     busy.clear();
-    assert_eq!(group.next(&[], &entropy).expect("somebody").address.port(), 3, "the other one is left out");
+    assert_eq!(
+        group.next(&[], &entropy).expect("the group has a target").address.port(),
+        3,
+        "the other one is left out"
+    );
 }
 
 #[test]

@@ -13,7 +13,9 @@ const READY: &str =
 
 fn session(inputs: mpsc::Sender<ConduitRequest>) -> Session {
     Session {
-        held: Sessions::default().hold("ecs-execute-command-1").expect("there is no other"),
+        held: Sessions::default()
+            .hold("ecs-execute-command-1")
+            .expect("the session id is not registered yet"),
         handshake: HandshakeRequest::terminal(),
         inputs,
         clock: Clock::simulated(1),
@@ -24,9 +26,9 @@ fn session(inputs: mpsc::Sender<ConduitRequest>) -> Session {
 /// Receives the next binary message, and returns its type and its payload type.
 async fn hear(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
     loop {
-        match frames.next().await.expect("the session goes on") {
+        match frames.next().await.expect("the session is still open") {
             Frame::Binary(bytes) => {
-                let message = Message::decode(bytes).expect("a message");
+                let message = Message::decode(bytes).expect("the frame is a valid message");
                 return (message.kind, message.payload_type);
             }
             _ => continue,
@@ -51,7 +53,7 @@ async fn nothing_follows_the_end_of_the_handshake_but_what_the_command_prints() 
             payload_type: payload::HANDSHAKE_RESPONSE,
             payload: Bytes::from_static(READY.as_bytes()),
         };
-        client.send(Frame::Binary(answer.encode(1))).await.expect("it listens");
+        client.send(Frame::Binary(answer.encode(1))).await.expect("the session is receiving frames");
         // After HandshakeComplete the plugin sets up port forwarding, and stops reading permanently if an
         // acknowledgement arrives then.
         assert_eq!(hear(&mut frames).await, (Kind::Acknowledge, 0));

@@ -97,8 +97,8 @@ impl Maker {
 }
 
 fn transcode(descriptor: &MessageDescriptor, message: &impl prost::Message) -> DynamicMessage {
-    let made =
-        DynamicMessage::decode(descriptor.clone(), &*message.encode_to_vec()).expect("the same message");
+    let made = DynamicMessage::decode(descriptor.clone(), &*message.encode_to_vec())
+        .expect("the descriptor matches the encoded message");
     assert_eq!(made.descriptor(), *descriptor);
     made
 }

@@ -94,7 +94,7 @@ async fn open_with_slot<'a, F>(
 where
     F: Future<Output = Result<ByteStream, Status>>,
 {
-    let slot = slots.acquire().await.expect("it is never closed");
+    let slot = slots.acquire().await.expect("the semaphore is never closed");
     let mut opening = pin!(open());
     if let Ok(opened) = timeout(IMAGE_SLOT_IDLE_TIMEOUT, &mut opening).await {
         return Ok((slot, opened?));
@@ -105,7 +105,7 @@ where
         return Ok((slot, blob));
     }
     drop(blob);
-    let slot = slots.acquire().await.expect("it is never closed");
+    let slot = slots.acquire().await.expect("the semaphore is never closed");
     Ok((slot, open().await?))
 }
 

@@ -31,7 +31,11 @@ async fn effective(controller: &Controller) -> String {
         effective_settings: Some(true),
         ..pb::ListAccountSettingsRequest::default()
     };
-    let mut settings = client(controller).list_account_settings(request).await.expect("listed").into_inner();
+    let mut settings = client(controller)
+        .list_account_settings(request)
+        .await
+        .expect("ListAccountSettings succeeds")
+        .into_inner();
     settings.settings.pop().and_then(|setting| setting.value).expect("every setting has a value")
 }
 

@@ -15,12 +15,17 @@ fn client(controller: &Controller) -> TagsClient<Signed> {
 
 async fn put(controller: &Controller, arn: &str, tags: Vec<pb::Tag>) {
     let request = pb::TagResourceRequest { resource_arn: Some(arn.to_owned()), tags };
-    client(controller).tag_resource(request).await.expect("tagged");
+    client(controller).tag_resource(request).await.expect("TagResource succeeds");
 }
 
 async fn tags_of(controller: &Controller, arn: &str) -> Vec<pb::Tag> {
     let request = pb::ListTagsForResourceRequest { resource_arn: Some(arn.to_owned()) };
-    client(controller).list_tags_for_resource(request).await.expect("listed").into_inner().tags
+    client(controller)
+        .list_tags_for_resource(request)
+        .await
+        .expect("ListTagsForResource succeeds")
+        .into_inner()
+        .tags
 }
 
 cases!(
@@ -54,14 +59,14 @@ cases!(
     (UntagResource, Answered, a_key_that_is_not_there_is_no_mistake, async |controller| {
         let definition = controller.define(small_definition("web")).await;
         let instance = controller.join("a").await;
-        let task = controller.run("web").await.task_arn.expect("named");
+        let task = controller.run("web").await.task_arn.expect("the task has an ARN");
         let instance = controller.view().scope().container_instance(&"default".into(), instance);
-        let service = controller.serve("web", "web", 1).await.service_arn.expect("named");
+        let service = controller.serve("web", "web", 1).await.service_arn.expect("the service has an ARN");
         for arn in [CLUSTER, &definition, &instance, &task, &service] {
             put(&controller, arn, vec![tag("a", "1"), tag("b", "2")]).await;
             let tag_keys = vec!["a".to_owned(), "z".to_owned()];
             let request = pb::UntagResourceRequest { resource_arn: Some(arn.to_owned()), tag_keys };
-            client(&controller).untag_resource(request).await.expect("untagged");
+            client(&controller).untag_resource(request).await.expect("UntagResource succeeds");
             assert_eq!(tags_of(&controller, arn).await, vec![tag("b", "2")], "{arn}");
         }
     }),

@@ -27,7 +27,9 @@ fn history() -> pb::WatchEventsRequest {
 
 async fn next(stream: &mut Streaming<pb::Event>) -> pb::Event {
     let next = tokio::time::timeout(PATIENCE, stream.next()).await;
-    next.expect("in time").expect("not the end").expect("an event")
+    next.expect("an event arrives before the timeout")
+        .expect("the stream is still open")
+        .expect("the stream yields no error")
 }
 
 async fn all(controller: &Controller, request: pb::WatchEventsRequest) -> Vec<pb::Event> {

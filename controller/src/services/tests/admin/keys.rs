@@ -10,8 +10,9 @@ use super::super::controller::{Controller, exception, refusal};
 
 async fn make(controller: &Controller) -> AccessKey {
     let request = pb::CreateAccessKeyRequest { description: "for the pipeline".into(), ..Default::default() };
-    let made = controller.admin().create_access_key(request).await.expect("made").into_inner();
-    let key = made.access_key.expect("rendered");
+    let made =
+        controller.admin().create_access_key(request).await.expect("CreateAccessKey succeeds").into_inner();
+    let key = made.access_key.expect("the response has the access key");
     assert_eq!(
         (key.role.as_str(), key.enabled, key.description.as_str()),
         ("admin", true, "for the pipeline")

@@ -16,8 +16,12 @@ async fn make(controller: &Controller) {
         vpc: Some("vpc-1".into()),
         ..Default::default()
     };
-    NamespacesClient::new(controller.signed()).create_private_dns_namespace(request).await.expect("made");
-    let namespace = controller.view().discovery().namespaces().next().expect("made").id.clone();
+    NamespacesClient::new(controller.signed())
+        .create_private_dns_namespace(request)
+        .await
+        .expect("CreatePrivateDnsNamespace succeeds");
+    let namespace =
+        controller.view().discovery().namespaces().next().expect("the namespace was created").id.clone();
     let record = discovery::DnsRecord { r#type: Some("A".into()), ttl: Some(60) };
     let config = discovery::DnsConfig { dns_records: vec![record], ..Default::default() };
     let request = discovery::CreateServiceRequest {
@@ -26,15 +30,21 @@ async fn make(controller: &Controller) {
         dns_config: Some(config),
         ..Default::default()
     };
-    let made =
-        ServicesClient::new(controller.signed()).create_service(request).await.expect("made").into_inner();
+    let made = ServicesClient::new(controller.signed())
+        .create_service(request)
+        .await
+        .expect("CreateService succeeds")
+        .into_inner();
     let request = discovery::RegisterInstanceRequest {
-        service_id: made.service.expect("shown").id,
+        service_id: made.service.expect("the response has the service").id,
         instance_id: Some("old".into()),
         attributes: [("AWS_INSTANCE_IPV4".to_owned(), "10.0.0.1".to_owned())].into(),
         ..Default::default()
     };
-    InstancesClient::new(controller.signed()).register_instance(request).await.expect("registered");
+    InstancesClient::new(controller.signed())
+        .register_instance(request)
+        .await
+        .expect("RegisterInstance succeeds");
 }
 
 fn asked(names: &[&str]) -> pb::DescribeNamesRequest {

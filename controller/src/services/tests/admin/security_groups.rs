@@ -18,8 +18,13 @@ fn tcp(port: u32, cidr: &str) -> SecurityGroupRule {
 
 async fn make(controller: &Controller, name: &str) -> pb::SecurityGroup {
     let request = pb::CreateSecurityGroupRequest { name: name.into(), ..Default::default() };
-    let made = controller.admin().create_security_group(request).await.expect("made").into_inner();
-    made.security_group.expect("rendered")
+    let made = controller
+        .admin()
+        .create_security_group(request)
+        .await
+        .expect("CreateSecurityGroup succeeds")
+        .into_inner();
+    made.security_group.expect("the response has the security group")
 }
 
 fn authorize(group: &str, rule: SecurityGroupRule) -> pb::ChangeSecurityGroupRequest {

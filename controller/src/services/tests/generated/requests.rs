@@ -64,7 +64,10 @@ impl Generator {
                     .iter()
                     .any(|end| normal(field.name()).ends_with(end));
                 if self.below(10) < if is_name { 9 } else { 4 } {
-                    let word = Value::String(self.pick(self.known(&field).expect("filtered")).clone());
+                    let word = Value::String(
+                        self.pick(self.known(&field).expect("only fields with known values pass the filter"))
+                            .clone(),
+                    );
                     request.set_field(&field, if field.is_list() { Value::List(vec![word]) } else { word });
                 }
             }
@@ -254,7 +257,7 @@ impl Generator {
     }
 
     fn below(&self, bound: usize) -> usize {
-        usize::try_from(self.entropy.below(bound as u64)).expect("it is below a usize")
+        usize::try_from(self.entropy.below(bound as u64)).expect("the result is below a usize bound")
     }
 
     fn pick<'a, T>(&self, choices: &'a [T]) -> &'a T {

@@ -100,7 +100,7 @@ fn a_block_that_others_use_gives_no_addresses_and_an_old_agent_gets_no_task() {
 fn a_host_hears_of_a_vpcs_tasks_only_while_it_runs_one() {
     let (mut machine, host) = (machine(), InstanceId::new(2));
     let mut told = Fleet::of(&machine.state, Addressing::DEFAULT);
-    let mut known = told.whole(None, host).expect("it has a block");
+    let mut known = told.whole(None, host).expect("the host has an address block");
     let mut heard = |machine: &Machine| {
         let now = Fleet::of(&machine.state, Addressing::DEFAULT);
         if let Some(News::Delta(delta)) = now.news(&told, None, host) {

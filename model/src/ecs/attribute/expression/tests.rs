@@ -149,7 +149,7 @@ fn says_where_and_what_was_expected() {
 }
 
 fn word() -> impl Strategy<Value = String> {
-    proptest::string::string_regex("[A-Za-z0-9_.:/@ -]{1,12}").expect("valid")
+    proptest::string::string_regex("[A-Za-z0-9_.:/@ -]{1,12}").expect("the regex is a valid constant")
 }
 
 fn predicate() -> impl Strategy<Value = Expression> {
@@ -159,14 +159,17 @@ fn predicate() -> impl Strategy<Value = Expression> {
         Just(Comparison::Greater),
         Just(Comparison::LessOrEqual)
     ];
-    let name = proptest::string::string_regex("[A-Za-z0-9_./-]{1,12}").expect("valid");
+    let name =
+        proptest::string::string_regex("[A-Za-z0-9_./-]{1,12}").expect("the regex is a valid constant");
     let condition = prop_oneof![
         Just(Condition::Exists),
         Just(Condition::NotExists),
         (comparison.clone(), word()).prop_map(|(how, word)| Condition::Compares(how, Value::Text(word))),
         proptest::collection::vec(word(), 1..4).prop_map(Condition::In),
         proptest::collection::vec(word(), 1..4).prop_map(Condition::NotIn),
-        word().prop_map(|word| Condition::Matches(Pattern::new(&word).expect("nothing special"))),
+        word().prop_map(|word| Condition::Matches(
+            Pattern::new(&word).expect("generated words are valid patterns")
+        )),
     ];
     let of_attribute = (name, condition)
         .prop_map(|(name, condition)| Predicate { subject: Subject::Attribute(name), condition });

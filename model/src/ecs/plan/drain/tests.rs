@@ -72,7 +72,7 @@ fn what_is_left_at_the_deadline_is_stopped_and_nothing_before() {
 #[test]
 fn names_what_it_waits_for() {
     let reasons = |machine: &Machine| {
-        let instance = machine.state.instance(InstanceId::new(1)).expect("it is there");
+        let instance = machine.state.instance(InstanceId::new(1)).expect("the instance is registered");
         let progress = progress(&machine.state, instance, machine.now);
         let reasons: Vec<String> = progress.blockers.into_iter().map(|blocker| blocker.reason).collect();
         (progress.phase, reasons)
@@ -109,8 +109,8 @@ fn a_drain_that_is_asked_for_again_gets_the_new_deadline_and_active_ends_it() {
     let began = machine.now;
     machine.now = machine.now.plus(Duration::from_secs(1));
     drain(&mut machine, second, true);
-    let known = machine.state.instance(InstanceId::new(1)).expect("it is there").drain.clone();
-    let known = known.expect("it drains");
+    let known = machine.state.instance(InstanceId::new(1)).expect("the instance is registered").drain.clone();
+    let known = known.expect("the instance is draining");
     assert_eq!(
         (known.started_at, known.deadline, known.stop_standalone, known.tasks),
         (began, second, true, 2)
@@ -121,7 +121,7 @@ fn a_drain_that_is_asked_for_again_gets_the_new_deadline_and_active_ends_it() {
         deadline: None,
         stop_standalone: false,
     }));
-    assert_eq!(machine.state.instance(InstanceId::new(1)).expect("it is there").drain, None);
+    assert_eq!(machine.state.instance(InstanceId::new(1)).expect("the instance is registered").drain, None);
 }
 
 #[test]
@@ -131,15 +131,19 @@ fn protection_that_is_in_the_way_is_named() {
     machine.must(Command::ProtectTasks(TaskProtection { tasks: vec![TaskId::new(1)], until }));
     drain(&mut machine, None, false);
     let reason = |machine: &Machine| {
-        let instance = machine.state.instance(InstanceId::new(1)).expect("it is there");
+        let instance = machine.state.instance(InstanceId::new(1)).expect("the instance is registered");
         let blockers = progress(&machine.state, instance, machine.now).blockers;
-        blockers.into_iter().find(|blocker| blocker.task == TaskId::new(1)).expect("it is in the way").reason
+        blockers
+            .into_iter()
+            .find(|blocker| blocker.task == TaskId::new(1))
+            .expect("task 1 blocks the drain")
+            .reason
     };
     assert!(!reason(&machine).contains("protected"), "nothing protects a task of the deployment that stays");
     let web = definition("web", 2, 100, 100);
     machine.define(&web);
     let key = service("web", 1, &web.key).key;
-    let generation = machine.state.service(&key).expect("it is there").generation;
+    let generation = machine.state.service(&key).expect("the service exists").generation;
     machine.must(Command::UpdateService(Box::new(ServiceUpdate {
         key,
         generation,

@@ -124,7 +124,7 @@ fn populate(
     definitions: &[TaskDefinition; 2],
     dice: &mut Dice,
 ) -> BTreeSet<TaskId> {
-    let owner = machine.state.service(&service_key("web")).expect("it was created").clone();
+    let owner = machine.state.service(&service_key("web")).expect("the service was created").clone();
     let mut leaving = BTreeSet::new();
     for number in 1..=2 * hosts {
         let (id, on) = (u128::from(number), 1 + u128::from(dice.below(hosts)));
@@ -219,7 +219,7 @@ impl Case {
     /// true.
     fn staying(&self, state: &State, shares: impl Fn(&ContainerInstance) -> bool) -> u64 {
         let stays = |task: &&std::sync::Arc<Task>| {
-            let instance = state.instance(task.instance).expect("tasks are on instances");
+            let instance = state.instance(task.instance).expect("the task's instance exists");
             !task.is_stopped()
                 && task.desired == DesiredStatus::Running
                 && self.is_counted(task)
@@ -227,7 +227,7 @@ impl Case {
                 && instance.takes_tasks()
                 && shares(instance)
         };
-        u64::try_from(state.tasks().filter(stays).count()).expect("it fits")
+        u64::try_from(state.tasks().filter(stays).count()).expect("the count fits in u64")
     }
 
     fn ranks(&self, state: &State, instance: &ContainerInstance, placed: u32) -> Vec<u64> {
@@ -276,12 +276,15 @@ impl Case {
         chosen: InstanceId,
     ) -> Result<(), TestCaseError> {
         let fitting = state.instances().filter(|instance| self.admits(state, instance, definition)).count();
-        prop_assert_eq!(decision.fitting, u32::try_from(fitting).expect("it fits"));
-        prop_assert_eq!(decision.asked, u32::try_from(state.instances().count()).expect("it fits"));
+        prop_assert_eq!(decision.fitting, u32::try_from(fitting).expect("the count fits in u32"));
+        prop_assert_eq!(
+            decision.asked,
+            u32::try_from(state.instances().count()).expect("the count fits in u32")
+        );
         let filtered: u32 = decision.filtered.iter().map(|(_, instances)| instances).sum();
         let is_complete = decision.filtered.len() < crate::ecs::limits::DECISION_FILTERS;
         prop_assert!(!is_complete || decision.fitting + filtered == decision.asked, "{:?}", decision);
-        let instance = state.instance(chosen).expect("it was chosen");
+        let instance = state.instance(chosen).expect("the chosen instance exists");
         prop_assert_eq!(&*decision.zone, instance.zone());
         let strategies = in_force(&self.rules.strategy).iter().zip(self.ranks(state, instance, 0));
         let expected: Vec<(Strategy, u64)> = strategies
@@ -293,7 +296,7 @@ impl Case {
     }
 
     fn next_task(&self, number: u128, on: InstanceId, definition: &TaskDefinition) -> Task {
-        let owner = self.machine.state.service(&service_key("web")).expect("it was created");
+        let owner = self.machine.state.service(&service_key("web")).expect("the service was created");
         match self.of_service {
             true => service_task(number, on.number(), definition, owner, DeploymentId::new(1)),
             false => task(number, on.number(), definition, "g"),
@@ -312,7 +315,9 @@ fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) 
         Reason::Architecture { needed, .. } => {
             instance.attribute(crate::ecs::attribute::CPU_ARCHITECTURE) != Some(needed)
         }
-        Reason::Full(tasks) => usize::try_from(*tasks).expect("it fits") >= TASKS_PER_INSTANCE,
+        Reason::Full(tasks) => {
+            usize::try_from(*tasks).expect("the count fits in usize") >= TASKS_PER_INSTANCE
+        }
         Reason::Short(shortage) => {
             let shortages = fits(needs, &instance.capacity, &instance.held).err().unwrap_or_default();
             shortages.contains(shortage)
@@ -362,7 +367,7 @@ proptest! {
                     prop_assert_eq!(expected, None, "the refusal is justified");
                     prop_assert_eq!(refusals.iter().count(), applied.state.instances().count());
                     for refusal in refusals.iter() {
-                        let instance = applied.state.instance(refusal.instance).expect("it is there");
+                        let instance = applied.state.instance(refusal.instance).expect("the rejecting instance exists");
                         prop_assert!(!refusal.reasons.is_empty());
                         for reason in &refusal.reasons {
                             prop_assert!(is_true(reason, instance, &needs), "{:?} of {:?}", reason, instance);
@@ -395,7 +400,7 @@ fn spread_out(machine: &Machine, strategy: Vec<Strategy>, count: usize) -> BTree
     });
     let mut counts = BTreeMap::new();
     for _ in 0..count {
-        let chosen = placer.place(&facts.requirements()).expect("there is room");
+        let chosen = placer.place(&facts.requirements()).expect("the fleet has room for the task");
         *counts.entry(chosen.number()).or_default() += 1;
     }
     counts
@@ -468,9 +473,9 @@ fn an_instance_takes_only_so_many_tasks_however_small() {
         seed: SEED,
     });
     for _ in 0..TASKS_PER_INSTANCE {
-        placer.place(&facts.requirements()).expect("it needs nothing");
+        placer.place(&facts.requirements()).expect("the task needs no resources");
     }
-    let refusals = placer.place(&facts.requirements()).expect_err("it is full");
+    let refusals = placer.place(&facts.requirements()).expect_err("the instance is at its task limit");
     assert_eq!(refusals.failures()[0].reason, "RESOURCE:TASKS");
 }
 
@@ -490,9 +495,9 @@ fn a_named_instance_is_asked_alone() {
     });
     let needs = Requirements { cpu_units: 600, ..facts.requirements() };
     assert_eq!(placer.place_on(InstanceId::new(1), &needs), Ok(()));
-    let refusal = placer.place_on(InstanceId::new(1), &needs).expect_err("400 units are left");
+    let refusal = placer.place_on(InstanceId::new(1), &needs).expect_err("only 400 CPU units are left");
     assert_eq!(refusal.reasons, vec![Reason::Short(Shortage::Cpu { needed: 600, free: 400 })]);
     assert_eq!(refusal.failure().reason, "RESOURCE:CPU");
-    let refusal = placer.place_on(InstanceId::new(77), &needs).expect_err("there is none");
+    let refusal = placer.place_on(InstanceId::new(77), &needs).expect_err("the instance does not exist");
     assert_eq!(refusal.failure().reason, "MISSING");
 }

@@ -110,15 +110,16 @@ fn what_waits_is_provisioning_and_gets_a_place_with_its_reason() {
     let mut world = World::new(&[100]);
     let errand = world.define("errand", 60);
     let (first, second) = (world.queue(&errand, "a", 0), world.queue(&errand, "a", 0));
-    let status = |world: &World, id| world.machine.state.task(id).expect("it is there").observed.last_status;
+    let status =
+        |world: &World, id| world.machine.state.task(id).expect("the task exists").observed.last_status;
     assert_eq!(status(&world, first), TaskStatus::Provisioning);
     assert_eq!(world.settle(), [first]);
     assert_eq!(
         (status(&world, first), status(&world, second)),
         (TaskStatus::Pending, TaskStatus::Provisioning)
     );
-    let placed = world.machine.state.task(first).expect("it is there");
-    let decision = placed.scheduling.decision.as_ref().expect("it was decided");
+    let placed = world.machine.state.task(first).expect("the task exists");
+    let decision = placed.scheduling.decision.as_ref().expect("the placement decision was recorded");
     assert_eq!((decision.asked, decision.fitting), (1, 1));
     assert!(world.plan().is_quiet(), "there is no room for the second");
     world.machine.end(first);
@@ -181,7 +182,8 @@ fn a_large_task_is_not_passed_for_ever() {
         assert!(world.machine.now.since(begun) < PATIENCE * 4, "it starves");
         world.wait(Duration::from_secs(1));
         running.push(world.queue(&small, "small", 0));
-        let oldest = running.iter().position(|id| !world.is_waiting(*id)).expect("some run");
+        let oldest =
+            running.iter().position(|id| !world.is_waiting(*id)).expect("some small tasks are running");
         let oldest = running.remove(oldest);
         world.machine.end(oldest);
         world.settle();
@@ -205,7 +207,7 @@ fn a_claim_does_not_hold_up_a_higher_priority() {
     let next = world.queue(&small, "s", 0);
     assert_eq!(world.settle(), [], "it is kept free");
     let position = |world: &World, id| {
-        let task = world.machine.state.task(id).expect("it is there");
+        let task = world.machine.state.task(id).expect("the task exists");
         super::position(&world.machine.state, task, world.machine.now)
     };
     assert_eq!(position(&world, large), Some(Position { before: 0, waiting: 2, kept: 1 }));
@@ -232,9 +234,9 @@ fn a_task_whose_time_is_over_is_told_what_came_closest() {
     assert_eq!(plan.next_wake, Some(deadline));
     world.wait(Duration::from_secs(10));
     world.settle();
-    let task = world.machine.state.task(hasty).expect("it is there");
+    let task = world.machine.state.task(hasty).expect("the task exists");
     assert!(task.is_stopped() && task.desired == DesiredStatus::Stopped);
-    let stop = task.stop_reason().expect("it says why");
+    let stop = task.stop_reason().expect("the task has a stop reason");
     assert_eq!(stop.code, StopCode::TaskFailedToStart);
     assert_eq!(
         &*stop.reason,
@@ -265,7 +267,7 @@ fn a_task_can_be_taken_out_of_the_queue() {
     let id = world.queue(&errand, "a", 0);
     let (code, reason) = (StopCode::UserInitiated, "Task stopped by user".to_owned());
     world.machine.must(Command::StopTasks(StopTasks { service: None, tasks: vec![id], code, reason }));
-    let task = world.machine.state.task(id).expect("it is kept");
+    let task = world.machine.state.task(id).expect("the stopped task is retained");
     assert!(task.is_stopped() && !task.is_placed());
     assert_eq!(world.plan(), Plan::default());
     assert_eq!(check(&world.machine.state), Vec::<String>::new());
@@ -288,7 +290,7 @@ fn a_queue_is_bounded() {
     for _ in 0..crate::ecs::limits::QUEUED_TASKS / TASKS_PER_COMMAND {
         world.machine.must(batch(TASKS_PER_COMMAND));
     }
-    let refused = world.machine.apply(batch(1)).expect_err("it is full");
+    let refused = world.machine.apply(batch(1)).expect_err("the queue is full");
     assert!(refused.to_string().contains("has 10000 tasks; the limit is 10000"), "{refused}");
 }
 
@@ -309,7 +311,12 @@ fn any_world(dice: &mut Dice) -> World {
     for _ in 0..dice.below(40) {
         let (kind, party) = (dice.pick(&kinds).clone(), *dice.pick(&["a", "b", "c"]));
         let deadline = dice.percent(20).then(|| world.machine.now.plus(Duration::from_secs(dice.below(200))));
-        world.queue_until(&kind, party, dice.small(2).try_into().expect("it is small"), deadline);
+        world.queue_until(
+            &kind,
+            party,
+            dice.small(2).try_into().expect("the priority fits in i32"),
+            deadline,
+        );
         if dice.percent(30) {
             world.settle();
         }
@@ -344,7 +351,7 @@ proptest! {
         let claims = state.queued_in(&CLUSTER.into()).any(|task| {
             task.scheduling.queue.is_some_and(|queue| queue.claimed_at.is_some())
         });
-        let mut kinds = Kinds::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("it is there").name, 0);
+        let mut kinds = Kinds::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0);
         for task in state.queued_in(&CLUSTER.into()) {
             prop_assert!(claims || kinds.place(task).is_none(), "{} would fit", task.id);
         }
@@ -357,7 +364,7 @@ proptest! {
         let errand = world.define("errand", 100);
         let mut priorities: BTreeMap<TaskId, i32> = BTreeMap::new();
         for _ in 0..1 + dice.below(20) {
-            let priority = i32::try_from(dice.below(5)).expect("it is small");
+            let priority = i32::try_from(dice.below(5)).expect("the priority fits in i32");
             let party = *dice.pick(&["a", "b"]);
             priorities.insert(world.queue(&errand, party, priority), priority);
         }
@@ -384,7 +391,7 @@ proptest! {
         let placed = world.settle();
         let of = |party: &str| {
             let is_of = |id: &&TaskId| {
-                let task = world.machine.state.task(**id).expect("it is there");
+                let task = world.machine.state.task(**id).expect("the task exists");
                 task.started_by.as_deref() == Some(party)
             };
             placed.iter().filter(is_of).count()

@@ -121,9 +121,9 @@ fn one_plan_forgets_only_so_much() {
     machine.define(&web);
     let count = FORGOTTEN_PER_PLAN + 10;
     for (number, ids) in (1..=count).collect::<Vec<usize>>().chunks(TASKS_PER_COMMAND).enumerate() {
-        let host = u128::try_from(number + 1).expect("it fits");
+        let host = u128::try_from(number + 1).expect("the number fits in u128");
         machine.register(instance(host, "a", 1, 1));
-        let number = |id: &usize| u128::try_from(*id).expect("it fits");
+        let number = |id: &usize| u128::try_from(*id).expect("the id fits in u128");
         machine.start(ids.iter().map(|id| task(number(id), host, &web, "g")).collect());
         machine.must(Command::DeregisterInstance { id: InstanceId::new(host), force: true });
     }

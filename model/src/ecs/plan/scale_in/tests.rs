@@ -61,7 +61,8 @@ fn takes_from_the_fullest_zone_then_the_fullest_host_then_the_newest() {
 #[test]
 fn takes_what_serves_least_before_anything_else() {
     let machine = machine(&["a", "a", "b"], &[1, 1, 1, 2, 3, 3]);
-    let standing = |task: &Task| STANDINGS[usize::try_from(6 - task.id.number()).expect("it is small")];
+    let standing =
+        |task: &Task| STANDINGS[usize::try_from(6 - task.id.number()).expect("the index fits in usize")];
     assert_eq!(order(&machine.state, &[], standing), vec![6, 5, 4, 3, 2, 1]);
 }
 
@@ -80,18 +81,19 @@ fn scan(
     gone: &[&Task],
 ) -> Option<u128> {
     let best = left.iter().min_by_key(|(task, standing)| {
-        let on = |task: &Task| state.instance(task.instance).expect("tasks are on instances");
+        let on = |task: &Task| state.instance(task.instance).expect("the task's instance exists");
         let instance = on(task);
         let sharing = |shares: &dyn Fn(&Task) -> bool| left.iter().filter(|(other, _)| shares(other)).count();
         let ranks: Vec<i64> = in_force(strategy)
             .iter()
             .map(|strategy| match strategy {
                 Strategy::Spread(SpreadField::Instance) => {
-                    -i64::try_from(sharing(&|other| other.instance == task.instance)).expect("it fits")
+                    -i64::try_from(sharing(&|other| other.instance == task.instance))
+                        .expect("the count fits in i64")
                 }
                 Strategy::Spread(SpreadField::Attribute(name)) => {
                     let shares = |other: &Task| on(other).attribute(name) == instance.attribute(name);
-                    -i64::try_from(sharing(&shares)).expect("it fits")
+                    -i64::try_from(sharing(&shares)).expect("the count fits in i64")
                 }
                 Strategy::Binpack(field) => {
                     let of = |cpu: u32, memory: u32| match field {
@@ -108,9 +110,8 @@ fn scan(
                     let taken = of(instance.held.cpu_units, instance.held.memory_mib);
                     -(offered - taken + freed + held(task))
                 }
-                Strategy::Random => {
-                    i64::try_from(shuffled(SEED, task.id.number(), 0) >> 1).expect("63 bits are left")
-                }
+                Strategy::Random => i64::try_from(shuffled(SEED, task.id.number(), 0) >> 1)
+                    .expect("a 63-bit value fits in i64"),
             })
             .collect();
         (*standing, ranks, -task.created_at.unix_ms(), task.id)

@@ -121,11 +121,11 @@ impl World {
     }
 
     fn service(&self) -> &Service {
-        self.machine.state.service(&service_key("web")).expect("it was created")
+        self.machine.state.service(&service_key("web")).expect("the service was created")
     }
 
     fn task(&self, id: TaskId) -> &Task {
-        self.machine.state.task(id).expect("it is there")
+        self.machine.state.task(id).expect("the task exists")
     }
 
     /// Returns the service's unstopped tasks with desired status RUNNING.

@@ -104,7 +104,7 @@ fn host(world: &mut World, provider: &str) -> InstanceId {
     let id = world.instance("default");
     let request = json!({"attributes": [{"name": ATTRIBUTE, "value": provider, "targetId": id.to_string()}]});
     let accepted = container_instance::put_attributes(&message(&request), &world.state);
-    commit(world, accepted).expect("an attribute");
+    commit(world, accepted).expect("the attribute is accepted");
     id
 }
 
@@ -115,9 +115,10 @@ fn decide_run(world: &mut World, request: Json) -> Result<task::Start, ApiError>
 
 /// Calls RunTask and applies its command. Returns the tasks and the failure reasons.
 fn run(world: &mut World, request: Json) -> (Vec<Task>, Vec<String>) {
-    let start = decide_run(world, request).expect("it is accepted");
+    let start = decide_run(world, request).expect("RunTask is accepted");
     start.command.into_iter().for_each(|command| drop(world.apply(command)));
-    let tasks = start.tasks.iter().map(|id| Task::clone(world.state.task(*id).expect("it exists")));
+    let tasks =
+        start.tasks.iter().map(|id| Task::clone(world.state.task(*id).expect("the started task exists")));
     (tasks.collect(), start.failures.iter().map(|failure| failure.reason().to_owned()).collect())
 }
 
@@ -133,7 +134,7 @@ fn update_service(world: &mut World, request: Json) -> Result<pb::Service, ApiEr
     let accepted =
         service::update(&message(&with(&json!({"service": "web"}), request)), &world.state, &mut admission);
     let key = commit(world, accepted)?;
-    Ok(world.state.service(&key).expect("it exists").spec.to_owned_message())
+    Ok(world.state.service(&key).expect("the service exists").spec.to_owned_message())
 }
 
 /// Returns a world with the task definition `web` and two capacity providers: `pool`, which has an Auto Scaling group
@@ -142,8 +143,8 @@ fn provided() -> World {
     let mut world = World::new();
     world.web();
     group(&mut world, "machines", false);
-    create(&mut world, &of_group("pool", "machines", "ENABLED")).expect("a provider");
-    create(&mut world, &of_group("hand", "made-up", "DISABLED")).expect("a provider");
+    create(&mut world, &of_group("pool", "machines", "ENABLED")).expect("the provider is created");
+    create(&mut world, &of_group("hand", "made-up", "DISABLED")).expect("the provider is created");
     assert_eq!(associate(&mut world, "default", &["pool", "hand", "FARGATE"], &[]), "ok");
     world
 }
@@ -154,7 +155,7 @@ fn a_group_has_one_provider_in_one_cluster_and_a_made_up_one_has_any() {
     assert!(
         verdict(create(&mut world, &of_group("second", "machines", "ENABLED"))).contains("provider: pool.")
     );
-    create(&mut world, &of_group("second", "made-up", "ENABLED")).expect("a provider");
+    create(&mut world, &of_group("second", "made-up", "ENABLED")).expect("the provider is created");
     world.cluster("other");
     assert!(
         associate(&mut world, "other", &["pool"], &[]).ends_with("already associated with cluster: default.")
@@ -174,9 +175,9 @@ fn termination_protection_needs_scaling_and_a_group_that_protects() {
     assert!(refused.contains("must have instance protection from scale in enabled"), "{refused}");
     let refused = verdict(create(&mut world, &with(&of_group("p", "safe", "DISABLED"), protection.clone())));
     assert!(refused.contains("managed scaling must be enabled"), "{refused}");
-    create(&mut world, &of_group("p", "safe", "ENABLED")).expect("a provider");
-    update(&mut world, &with(&protection, json!({"name": "p"}))).expect("an update");
-    let provider = world.state.capacity_provider("p").expect("it exists");
+    create(&mut world, &of_group("p", "safe", "ENABLED")).expect("the provider is created");
+    update(&mut world, &with(&protection, json!({"name": "p"}))).expect("the update is accepted");
+    let provider = world.state.capacity_provider("p").expect("the provider exists");
     assert!(settings(provider).protects);
     assert_eq!(provider.spec.update_status(), pb::CapacityProviderUpdateStatus::UpdateComplete);
 }
@@ -185,7 +186,7 @@ fn termination_protection_needs_scaling_and_a_group_that_protects() {
 fn claim_20_a_provider_in_use_is_not_removed_and_its_user_is_named() {
     let mut world = provided();
     create_service(&mut world, json!({"desiredCount": 0, "capacityProviderStrategy": items(&["hand"])}))
-        .expect("a service");
+        .expect("the service is created");
     let (tasks, _) = run(&mut world, json!({"capacityProviderStrategy": items(&["pool"])}));
     assert!(delete(&mut world, "hand").ends_with("It is in use by service web."));
     assert_eq!(
@@ -214,13 +215,15 @@ fn run_task_divides_and_waits_only_with_managed_scaling() {
     assert_eq!((run(&mut world, both).0.len(), world.state.task_count()), (4, 6));
 
     let (cluster, now) = ("default".into(), world.admission().now);
-    let waiting = tasks.iter().find(|task| task.is_queued()).expect("two wait").id;
+    let waiting = tasks.iter().find(|task| task.is_queued()).expect("two tasks are queued").id;
     let request = berth_proto::scheduler::v1::ExplainRequest {
         subject: Some(berth_proto::scheduler::v1::explain_request::Subject::Task(waiting.to_string())),
         ..Default::default()
     };
     let mut admission = world.admission();
-    let summary = explain::explain(&request, &world.state, &mut admission).expect("an explanation").summary;
+    let summary = explain::explain(&request, &world.state, &mut admission)
+        .expect("the queued task has a placement explanation")
+        .summary;
     assert!(summary.contains("New instances come from the capacity provider pool."), "{summary}");
     let late = queue::plan(&world.state, &cluster, now.plus(WAIT), &mut Ids::from_seed(1));
     let [Command::StopTasks(stop)] = late.commands.as_slice() else { panic!("{late:?}") };
@@ -238,7 +241,7 @@ fn a_task_whose_place_was_taken_meanwhile_waits() {
     host(&mut world, "pool");
     let ten = json!({"count": 10, "capacityProviderStrategy": items(&["pool"])});
     for start in [decide_run(&mut world, ten.clone()), decide_run(&mut world, ten)] {
-        let command = start.expect("it is accepted").command.expect("it starts tasks");
+        let command = start.expect("RunTask is accepted").command.expect("RunTask yields a command");
         assert_eq!(command.level(), autoscaling::LEVEL);
         assert_eq!(world.apply(command), Outcome::Started { refused: Vec::new() });
     }
@@ -262,8 +265,10 @@ fn a_default_strategy_applies_once_its_providers_have_a_group_or_a_host() {
     assert!(
         verdict(create_service(&mut world, named)).contains("does not support a capacity provider strategy")
     );
-    let key = create_service(&mut world, daemon).expect("a service");
-    assert!(world.state.service(&key).expect("it exists").spec.capacity_provider_strategy.is_empty());
+    let key = create_service(&mut world, daemon).expect("the service is created");
+    assert!(
+        world.state.service(&key).expect("the service exists").spec.capacity_provider_strategy.is_empty()
+    );
 }
 
 #[test]
@@ -275,7 +280,7 @@ fn a_service_changes_between_launch_types_and_strategies() {
     }));
     let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
     let request = json!({"desiredCount": 1, "launchType": "FARGATE", "networkConfiguration": network});
-    let key = create_service(&mut world, request).expect("a service");
+    let key = create_service(&mut world, request).expect("the service is created");
     let rows: [(&[&str], _, _); 4] = [
         (&["pool"], None, false),
         (&[], Some(pb::LaunchType::Ec2), false),
@@ -284,12 +289,12 @@ fn a_service_changes_between_launch_types_and_strategies() {
     ];
     for (count, (providers, launch_type, is_fargate)) in (2..).zip(rows) {
         let spec = update_service(&mut world, json!({"capacityProviderStrategy": items(providers)}))
-            .expect("an update");
+            .expect("the update is accepted");
         assert_eq!(
             (spec.launch_type, spec.platform_version.is_some()),
             (launch_type.map(i32::from), is_fargate)
         );
-        let service = world.state.service(&key).expect("it exists");
+        let service = world.state.service(&key).expect("the service exists");
         assert_eq!(
             (service.deployments.len(), service.placement.constraints.len()),
             (count, usize::from(is_fargate))
@@ -317,8 +322,8 @@ fn requirements_select_the_shapes_of_managed_instances() {
     ];
     for (requirements, expected) in rows {
         let mut world = World::new();
-        create(&mut world, &managed("m", requirements)).expect("a provider");
-        let group = world.state.asg().groups().next().expect("it has a group");
+        create(&mut world, &managed("m", requirements)).expect("the provider is created");
+        let group = world.state.asg().groups().next().expect("the provider has a group");
         assert_eq!(
             (group.instance_types.join(" "), group.zones.join(" ")),
             (expected.to_owned(), "one two".to_owned())
@@ -331,7 +336,7 @@ fn requirements_select_the_shapes_of_managed_instances() {
 #[test]
 fn managed_instances_belong_to_their_cluster_and_own_their_group() {
     let mut world = provided();
-    create(&mut world, &managed("m", Json::Null)).expect("a provider");
+    create(&mut world, &managed("m", Json::Null)).expect("the provider is created");
     assert_eq!(used_by(&world.state, "m").map(|name| name.as_str()), Some("default"));
     world.cluster("other");
     assert!(associate(&mut world, "other", &["m"], &[]).contains("already associated"));
@@ -347,15 +352,16 @@ fn managed_instances_belong_to_their_cluster_and_own_their_group() {
     );
     assert!(delete(&mut world, "m").contains(&format!("in use by task {}", task.id)));
     let stop = task::stop(&message(&json!({"task": task.id.to_string()})), &world.state);
-    commit(&mut world, stop).expect("it stops");
+    commit(&mut world, stop).expect("StopTask is accepted");
 
     let change = json!({
         "infrastructureOptimization": {"scaleInAfter": -1},
         "instanceLaunchTemplate": {"instanceRequirements": {"allowedInstanceTypes": ["arm"]}},
     });
-    update(&mut world, &json!({"name": "m", "managedInstancesProvider": change})).expect("an update");
-    let provider = world.state.capacity_provider("m").expect("it exists");
-    let group = group_of(&world.state, provider).expect("it has a group").clone();
+    update(&mut world, &json!({"name": "m", "managedInstancesProvider": change}))
+        .expect("the update is accepted");
+    let provider = world.state.capacity_provider("m").expect("the provider exists");
+    let group = group_of(&world.state, provider).expect("the provider has a group").clone();
     assert_eq!(
         (settings(provider).idle, group.instance_types),
         (Some(Duration::MAX), vec!["arm".to_owned()])

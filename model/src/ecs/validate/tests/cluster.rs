@@ -74,14 +74,15 @@ fn a_new_cluster_has_the_settings_that_the_account_has() {
     let mut world = World::new();
     let mut admission = world.admission();
     let mut insights = |world: &World, request: Json| {
-        let (_, command) =
-            cluster::create(&message(&request), &world.state, &mut admission).expect("admitted");
+        let (_, command) = cluster::create(&message(&request), &world.state, &mut admission)
+            .expect("CreateCluster is accepted");
         let Command::CreateCluster(made) = command else { panic!("{command:?}") };
         made.spec.settings.iter().map(|setting| setting.value().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(insights(&world, json!({})), ["disabled"]);
     let default = json!({"name": "containerInsights", "value": "enabled"});
-    let (_, command) = account_setting::put_default(&message(&default), &world.state).expect("admitted");
+    let (_, command) = account_setting::put_default(&message(&default), &world.state)
+        .expect("the account default is accepted");
     world.apply(command);
     assert_eq!(insights(&world, json!({})), ["enabled"]);
     let given = json!({"settings": [{"name": "containerInsights", "value": "enhanced"}]});
@@ -97,10 +98,10 @@ fn clusters_are_updated_and_deleted_by_name_or_arn() {
         "settings": [{"name": "containerInsights", "value": "enabled"}],
     });
     let mut admission = world.admission();
-    let (name, command) =
-        cluster::update(&message(&settings), &world.state, &mut admission).expect("admitted");
+    let (name, command) = cluster::update(&message(&settings), &world.state, &mut admission)
+        .expect("UpdateCluster is accepted");
     world.apply(command);
-    assert_eq!(world.state.cluster(&name).expect("there").spec.settings.len(), 1);
+    assert_eq!(world.state.cluster(&name).expect("the cluster exists").spec.settings.len(), 1);
     let delete = |request: Json, world: &World| cluster::delete(&message(&request), &world.state);
     assert_eq!(verdict(delete(json!({}), &world)), "InvalidParameterException: Cluster can not be blank.");
     assert_eq!(
@@ -113,9 +114,9 @@ fn clusters_are_updated_and_deleted_by_name_or_arn() {
         "ClusterContainsContainerInstancesException: The Cluster cannot be deleted while Container Instances are \
          active or draining."
     );
-    let (_, command) = delete(json!({"cluster": "default"}), &world).expect("it is empty");
+    let (_, command) = delete(json!({"cluster": "default"}), &world).expect("the default cluster is empty");
     world.apply(command);
-    let page = cluster::list(&message(&json!({})), &world.state).expect("a page");
+    let page = cluster::list(&message(&json!({})), &world.state).expect("ListClusters succeeds");
     assert_eq!(page.items.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c"]);
 }
 
@@ -124,10 +125,10 @@ fn describing_without_names_describes_the_default_cluster() {
     let mut world = World::new();
     world.cluster("c");
     let describe = |request: Json| cluster::describe(&message(&request), &world.state);
-    let (found, failures) = describe(json!({})).expect("admitted");
+    let (found, failures) = describe(json!({})).expect("DescribeClusters succeeds");
     assert_eq!((found[0].name.as_str(), failures.len()), ("default", 0));
     let (found, failures) =
-        describe(json!({"clusters": ["c", "gone"], "include": ["TAGS"]})).expect("admitted");
+        describe(json!({"clusters": ["c", "gone"], "include": ["TAGS"]})).expect("DescribeClusters succeeds");
     assert_eq!((found.len(), failures[0].reason()), (1, "MISSING"));
     let many = json!({"clusters": vec!["c"; 101]});
     assert_eq!(

@@ -76,7 +76,7 @@ fn a_hello_registers_the_instance_that_it_names() {
     };
     let now = Timestamp::from_unix_ms(5);
     let (id, command) = container_instance::from_hello(&hello, None, &Addressing::DEFAULT, &world.state, now)
-        .expect("admitted");
+        .expect("the request is valid");
     world.apply(command);
     let instance = world.state.instance(id).expect("registered");
     assert_eq!(id.to_string(), hello.container_instance_id);
@@ -111,16 +111,16 @@ fn only_an_instance_with_addresses_to_give_says_that_it_can() {
     };
     let (now, addressing) = (Timestamp::from_unix_ms(5), Addressing::DEFAULT);
     let place = |hello: &agent::Hello, world: &World| {
-        container_instance::place(hello, &world.state, &addressing).expect("its id is one")
+        container_instance::place(hello, &world.state, &addressing).expect("the instance id is valid")
     };
     let unreachable = agent::Hello { address: String::new(), ..hello.clone() };
     let unable = agent::Hello { attributes: Vec::new(), ..hello.clone() };
     assert_eq!((place(&unreachable, &world), place(&unable, &world)), (None, None));
-    let given = place(&hello, &world).expect("there are blocks");
+    let given = place(&hello, &world).expect("an address block is free");
     assert!(addressing.range.holds(given.block));
     for (place, says_so) in [(None, false), (Some(given), true)] {
-        let (id, command) =
-            container_instance::from_hello(&hello, place, &addressing, &world.state, now).expect("admitted");
+        let (id, command) = container_instance::from_hello(&hello, place, &addressing, &world.state, now)
+            .expect("the request is valid");
         world.apply(command);
         let instance = world.state.instance(id).expect("registered");
         assert_eq!((instance.has_attribute(TASK_ENI), instance.network), (says_so, place));
@@ -133,13 +133,14 @@ fn only_an_instance_with_addresses_to_give_says_that_it_can() {
     let keyed = agent::Hello { public_key: PublicKey::new([7; 32]).to_string(), ..hello.clone() };
     let odd = agent::Hello { public_key: "none".into(), ..hello.clone() };
     for (hello, says_so) in [(hello, false), (odd, false), (keyed, true)] {
-        let place = container_instance::place(&hello, &world.state, &addressing).expect("its id is one");
+        let place =
+            container_instance::place(&hello, &world.state, &addressing).expect("the instance id is valid");
         assert_eq!(
             place.map(|place| (place.block, place.public_key.is_some())),
             Some((given.block, says_so))
         );
-        let (id, command) =
-            container_instance::from_hello(&hello, place, &addressing, &world.state, now).expect("admitted");
+        let (id, command) = container_instance::from_hello(&hello, place, &addressing, &world.state, now)
+            .expect("the request is valid");
         world.apply(command);
         let instance = world.state.instance(id).expect("registered");
         assert_eq!((instance.has_attribute(TASK_ENI), instance.network), (says_so, place));
@@ -155,10 +156,10 @@ fn states_are_set_on_what_is_found() {
         let request = with(&json!({"containerInstances": [id, missing], "status": "DRAINING"}), change);
         container_instance::update_state(&message(&request), &world.state)
     };
-    let drained = update(json!({}), &world).expect("admitted");
+    let drained = update(json!({}), &world).expect("the request is valid");
     assert_eq!((drained.ids.len(), drained.failures[0].reason()), (1, "MISSING"));
-    world.apply(drained.command.expect("one is there"));
-    let none = update(json!({"containerInstances": [missing]}), &world).expect("admitted");
+    world.apply(drained.command.expect("one of the instances exists"));
+    let none = update(json!({"containerInstances": [missing]}), &world).expect("the request is valid");
     assert_eq!(none.command, None);
     for status in [Json::Null, json!("REGISTERING")] {
         assert_eq!(
@@ -220,7 +221,7 @@ fn attributes_are_put_listed_and_deleted() {
     for (attribute, expected) in rows {
         assert_eq!(verdict(put(attribute.clone(), &world)), expected, "{attribute}");
     }
-    let (answer, command) = put(json!({}), &world).expect("admitted");
+    let (answer, command) = put(json!({}), &world).expect("the request is valid");
     assert!(answer[0].target_id().ends_with(&id));
     world.apply(command);
     let list = |request: Json, world: &World| {
@@ -240,8 +241,8 @@ fn attributes_are_put_listed_and_deleted() {
         "InvalidParameterException: targetType must be container-instance."
     );
     let request = json!({"attributes": [{"name": "rack", "targetId": id}]});
-    let (_, command) =
-        container_instance::delete_attributes(&message(&request), &world.state).expect("admitted");
+    let (_, command) = container_instance::delete_attributes(&message(&request), &world.state)
+        .expect("the request is valid");
     world.apply(command);
     assert_eq!(list(json!({"attributeName": "rack"}), &world).map(|found| found.len()), Ok(0));
 }

@@ -25,25 +25,29 @@ fn update(world: &mut World, changes: Json) -> pb::ExpressGatewayServiceConfigur
     let arn = "arn:aws:ecs:us-east-1:000000000000:service/default/web";
     let request = with(&json!({"serviceArn": arn}), changes);
     let mut admission = world.admission();
-    let (key, command) = express::update(&message(&request), &world.state, &mut admission).expect("admitted");
+    let (key, command) =
+        express::update(&message(&request), &world.state, &mut admission).expect("the request is valid");
     world.apply(command);
-    express::updated(&key, &world.state).expect("shown").target_configuration.expect("a configuration")
+    express::updated(&key, &world.state)
+        .expect("the service can be described")
+        .target_configuration
+        .expect("a configuration")
 }
 
 #[test]
 fn an_image_and_a_port_are_enough() {
     let mut world = World::new();
     let key = create(&mut world, json!({})).expect("a service");
-    let shown = express::shown(&key, &world.state).expect("shown");
+    let shown = express::shown(&key, &world.state).expect("the service can be described");
     let own = &shown.active_configurations[0];
     assert!(own.ingress_paths[0].endpoint().starts_with("http://web-"), "{own:?}");
     assert_eq!((own.cpu(), own.memory(), own.health_check_path()), ("256", "512", "/ping"));
-    let scaling = own.scaling_target.expect("it scales");
+    let scaling = own.scaling_target.expect("the service has a scaling target");
     assert_eq!((scaling.min_task_count(), scaling.max_task_count()), (1, 20));
     assert_eq!(scaling.auto_scaling_target_value(), 60);
     let container = own.primary_container.clone().expect("a container");
     assert_eq!((container.image(), container.container_port()), ("shop/web:1", 5000));
-    let logs = container.aws_logs_configuration.expect("they are kept");
+    let logs = container.aws_logs_configuration.expect("the container has a log configuration");
     assert_eq!((logs.log_group(), logs.log_stream_prefix()), ("/aws/ecs/default/web", "ecs"));
     let wrong = "InvalidParameterException: Creation of service was not idempotent.";
     assert_eq!(verdict(create(&mut world, json!({}))), wrong);
@@ -60,7 +64,7 @@ fn an_update_changes_what_it_names_and_makes_no_revision_without_need() {
     assert!(own.task_definition_arn().ends_with("default-web:2"), "{own:?}");
     let own = update(&mut world, with(&next, json!({"scalingTarget": {"maxTaskCount": 5}})));
     assert!(own.task_definition_arn().ends_with("default-web:2"), "{own:?}");
-    assert_eq!(own.scaling_target.expect("it scales").max_task_count(), 5);
+    assert_eq!(own.scaling_target.expect("the service has a scaling target").max_task_count(), 5);
     let own = update(&mut world, json!({"healthCheckPath": "/well"}));
     assert_eq!(own.health_check_path(), "/well");
 }

@@ -48,7 +48,7 @@ fn make(world: &mut World, changes: Json) -> Result<String, ApiError> {
 
 fn associate(world: &mut World, name: &str) {
     let request = message(&json!({"gateway": name, "cluster": "default"}));
-    let (_, command) = gateway::associate(&request, &world.state).expect("admitted");
+    let (_, command) = gateway::associate(&request, &world.state).expect("the request is valid");
     world.apply(command.expect("a change"));
 }
 
@@ -67,7 +67,8 @@ fn create(world: &mut World, name: &str, changes: Json) -> Result<ServiceKey, Ap
 fn update(world: &mut World, changes: Json) {
     let request = with(&json!({"service": "web"}), changes);
     let mut admission = world.admission();
-    let (_, command) = service::update(&message(&request), &world.state, &mut admission).expect("admitted");
+    let (_, command) =
+        service::update(&message(&request), &world.state, &mut admission).expect("the request is valid");
     world.apply(command);
 }
 
@@ -125,7 +126,7 @@ fn a_service_names_a_port_and_all_else_comes_and_goes_with_it() {
     assert_eq!(told.iter().filter(at_proxy).count(), 3, "tasks find both, and the load balancer: {told:?}");
     assert!(told.iter().any(|name| name.name == found.host));
     let asked = DescribeNamesRequest { names: vec![found.host.clone()], ..Default::default() };
-    let described = describe(&asked, &world.state, "berth.example").expect("it is there");
+    let described = describe(&asked, &world.state, "berth.example").expect("the name exists");
     assert_eq!(described.names[0].services, ["default/web"]);
     let listener = |world: &World| balancers(world)[0].listeners[0].clone();
     assert_eq!((balancers(&world).len(), listener(&world).port, listener(&world).rules.len()), (1, 80, 4));
@@ -136,7 +137,7 @@ fn a_service_names_a_port_and_all_else_comes_and_goes_with_it() {
     delete(&mut world, &other);
     assert_eq!((listener(&world).rules.len(), world.state.elb().groups().count()), (2, 2));
     let leave = message(&json!({"gateway": "edge", "cluster": "default"}));
-    let (_, command) = gateway::disassociate(&leave, &world.state).expect("admitted");
+    let (_, command) = gateway::disassociate(&leave, &world.state).expect("the request is valid");
     world.apply(command);
     assert_eq!(route(&world, &web), found, "it goes on");
     assert!(create(&mut world, "late", json!({})).is_err(), "and nobody else begins");
@@ -146,9 +147,10 @@ fn a_service_names_a_port_and_all_else_comes_and_goes_with_it() {
     assert!(gateway::delete(&gone, &world.state).is_err(), "it is protected");
     let unprotected = message(&json!({"gateway": "edge", "deletionProtection": false}));
     let mut admission = world.admission();
-    let (_, command) = gateway::update(&unprotected, &world.state, &mut admission).expect("admitted");
+    let (_, command) =
+        gateway::update(&unprotected, &world.state, &mut admission).expect("the request is valid");
     world.apply(command.expect("a change"));
-    let (_, command) = gateway::delete(&gone, &world.state).expect("admitted");
+    let (_, command) = gateway::delete(&gone, &world.state).expect("the request is valid");
     world.apply(command);
     assert!(world.state.gateways().is_empty());
 }
@@ -182,7 +184,12 @@ fn a_route_follows_the_service_until_it_is_not_wanted_any_more() {
     assert_eq!((balancers(&world).len(), world.state.elb().groups().count()), (0, 0));
     let (back, mut admission) = (revision.number().to_string(), world.admission());
     let refused = service_deployment::roll_back(None, Some("web"), Some(&back), &world.state, &mut admission);
-    assert!(refused.expect_err("refused").message.ends_with(" of the revision no longer exists."));
+    assert!(
+        refused
+            .expect_err("the rollback is rejected")
+            .message
+            .ends_with(" of the revision no longer exists.")
+    );
 }
 
 #[test]
@@ -284,7 +291,7 @@ fn a_service_is_deployed_also_after_its_cluster_has_left_the_gateway() {
     associate(&mut world, "edge");
     let key = create(&mut world, "web", json!({})).expect("a service");
     let leave = message(&json!({"gateway": "edge", "cluster": "default"}));
-    let (_, command) = gateway::disassociate(&leave, &world.state).expect("admitted");
+    let (_, command) = gateway::disassociate(&leave, &world.state).expect("the request is valid");
     world.apply(command);
     update(&mut world, json!({"desiredCount": 2}));
     assert_eq!(world.state.service(&key).expect("a service").spec.load_balancers.len(), 1, "it goes on");

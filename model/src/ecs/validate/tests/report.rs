@@ -34,7 +34,7 @@ fn stopped() -> agent::TaskReport {
 
 #[test]
 fn a_report_is_read_whole() {
-    let report = observed(&stopped()).expect("it makes sense");
+    let report = observed(&stopped()).expect("the report is valid");
     let seen = &report.observed;
     assert_eq!(report.task.to_string(), stopped().task_id);
     assert_eq!(
@@ -84,6 +84,6 @@ fn unknown_words_are_errors() {
     for (spoil, expected) in rows {
         let mut report = stopped();
         spoil(&mut report);
-        assert_eq!(observed(&report).expect_err("refused").problem, expected);
+        assert_eq!(observed(&report).expect_err("the report is rejected").problem, expected);
     }
 }

@@ -364,8 +364,8 @@ fn creating_again_is_harmless_only_with_the_same_token_and_parameters() {
     create(&mut world, &web());
     assert!(world.state.services().eq(before.services()), "the second call changed nothing");
 
-    let (_, command) =
-        service::delete(&message(&json!({"service": "web", "force": true})), &world.state).expect("admitted");
+    let (_, command) = service::delete(&message(&json!({"service": "web", "force": true})), &world.state)
+        .expect("the request is valid");
     world.apply(command);
     assert_eq!(
         verdict(try_create(&mut world, &web())),
@@ -377,7 +377,7 @@ fn creating_again_is_harmless_only_with_the_same_token_and_parameters() {
 fn only_some_members_start_a_deployment() {
     let mut world = served();
     let starts = |world: &mut World, request: Json| {
-        try_update(world, &request).expect("admitted").deployment.is_some()
+        try_update(world, &request).expect("the request is valid").deployment.is_some()
     };
     let rows = [
         (json!({}), false),
@@ -394,8 +394,8 @@ fn only_some_members_start_a_deployment() {
     }
     world.web();
     assert!(starts(&mut world, json!({"taskDefinition": "web"})), "the family has a newer revision");
-    let update = try_update(&mut world, &json!({"taskDefinition": "web"})).expect("admitted");
-    assert_eq!(update.deployment.expect("starts").task_definition.revision, 2);
+    let update = try_update(&mut world, &json!({"taskDefinition": "web"})).expect("the request is valid");
+    assert_eq!(update.deployment.expect("a deployment starts").task_definition.revision, 2);
 }
 
 #[test]
@@ -403,13 +403,13 @@ fn an_absent_member_stays_and_an_empty_list_clears() {
     let mut world = World::new();
     world.web();
     create(&mut world, &with(&web(), json!({"placementStrategy": [{"type": "random"}]})));
-    let untouched = try_update(&mut world, &json!({"desiredCount": 4})).expect("admitted");
+    let untouched = try_update(&mut world, &json!({"desiredCount": 4})).expect("the request is valid");
     assert_eq!((untouched.desired_count, untouched.placement, untouched.spec), (Some(4), None, None));
-    let cleared = try_update(&mut world, &json!({"placementStrategy": []})).expect("admitted");
+    let cleared = try_update(&mut world, &json!({"placementStrategy": []})).expect("the request is valid");
     assert_eq!(cleared.placement.expect("changed").strategy, []);
     assert_eq!(cleared.spec.expect("changed").placement_strategy, []);
     let partial = json!({"deploymentConfiguration": {"minimumHealthyPercent": 50}});
-    let bounds = try_update(&mut world, &partial).expect("admitted").bounds.expect("changed");
+    let bounds = try_update(&mut world, &partial).expect("the request is valid").bounds.expect("changed");
     assert_eq!(bounds, DeploymentBounds { minimum_healthy_percent: 50, maximum_percent: 200 });
 }
 
@@ -442,7 +442,8 @@ fn updates_of_what_cannot_be_updated_are_refused() {
         verdict(delete(json!({"service": "web"}), &world)),
         "InvalidParameterException: The service cannot be stopped while it is scaled above 0."
     );
-    let (_, command) = delete(json!({"service": "web", "force": true}), &world).expect("admitted");
+    let (_, command) =
+        delete(json!({"service": "web", "force": true}), &world).expect("the request is valid");
     world.apply(command);
     assert_eq!(verdict(delete(json!({"service": "web"}), &world)), "ok", "deleting again is harmless");
     assert_eq!(
@@ -459,7 +460,7 @@ fn services_are_described_and_listed() {
         create(&mut world, &with(&web(), json!({"serviceName": format!("s{at:02}")})));
     }
     let describe = |names: Json| service::describe(&message(&json!({"services": names})), &world.state);
-    let (found, failures) = describe(json!(["s01", "gone"])).expect("admitted");
+    let (found, failures) = describe(json!(["s01", "gone"])).expect("the request is valid");
     assert_eq!(found.len(), 1);
     assert_eq!(failures[0].reason(), "MISSING");
     assert_eq!(failures[0].arn(), "arn:aws:ecs:us-east-1:000000000000:service/default/gone");
@@ -470,7 +471,7 @@ fn services_are_described_and_listed() {
     );
     let first = service::list(&message(&json!({})), &world.state).expect("a page");
     assert_eq!(first.items.len(), 10, "ECS's default");
-    let rest = json!({"nextToken": first.next_token.expect("more")});
+    let rest = json!({"nextToken": first.next_token.expect("there is a second page")});
     let rest = service::list(&message(&rest), &world.state).expect("a page");
     assert_eq!(rest.items.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["s10"]);
     let fargate = service::list(&message(&json!({"launchType": "FARGATE"})), &world.state).expect("a page");

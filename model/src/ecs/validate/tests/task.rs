@@ -153,7 +153,7 @@ fn a_cluster_without_instances_is_said_to_be_so() {
 #[test]
 fn tasks_are_what_the_definition_and_the_call_say() {
     let mut world = furnished();
-    let task = only_task(run(&mut world, &json!({})).expect("admitted"));
+    let task = only_task(run(&mut world, &json!({})).expect("the request is valid"));
     assert_eq!(&*task.group, "family:web");
     assert_eq!((task.started_by, task.overrides, task.needs.memory_mib), (None, None, 100));
     let request = json!({
@@ -163,18 +163,19 @@ fn tasks_are_what_the_definition_and_the_call_say() {
         "enableECSManagedTags": true,
         "overrides": {"containerOverrides": [{"name": "web", "memoryReservation": 50, "cpu": 10}]},
     });
-    let task = only_task(run(&mut world, &request).expect("admitted"));
+    let task = only_task(run(&mut world, &request).expect("the request is valid"));
     assert_eq!((&*task.group, task.started_by.as_deref()), ("batch", Some("cron")));
     assert_eq!((task.needs.cpu_units, task.needs.memory_mib), (10, 50));
     let tags: Vec<&str> = task.tags.iter().map(|tag| tag.key.as_str()).collect();
     assert_eq!(tags, ["aws:ecs:clusterName", "a"]);
     let request = json!({"overrides": {"cpu": ".5 vCPU", "memory": "1 GB"}});
-    let task = only_task(run(&mut world, &request).expect("admitted"));
+    let task = only_task(run(&mut world, &request).expect("the request is valid"));
     assert_eq!((task.needs.cpu_units, task.needs.memory_mib), (512, 1024));
-    let overrides = task.overrides.expect("kept for the agent, which reads numbers");
+    let overrides = task.overrides.expect("the overrides are stored for the agent, as plain numbers");
     assert_eq!((overrides.cpu(), overrides.memory()), ("512", "1024"));
-    let task =
-        only_task(run(&mut world, &json!({"overrides": {"cpu": "", "memory": ""}})).expect("admitted"));
+    let task = only_task(
+        run(&mut world, &json!({"overrides": {"cpu": "", "memory": ""}})).expect("the request is valid"),
+    );
     assert_eq!(task.overrides, None, "tools send an empty text for what is not given");
 }
 
@@ -182,16 +183,16 @@ fn tasks_are_what_the_definition_and_the_call_say() {
 fn what_does_not_fit_is_a_failure_and_the_rest_starts() {
     let mut world = furnished();
     let memory = json!({"overrides": {"memory": "400"}, "count": 3});
-    let start = run(&mut world, &memory).expect("admitted");
+    let start = run(&mut world, &memory).expect("the request is valid");
     assert_eq!(start.tasks.len(), 2);
     assert_eq!(start.failures.len(), 1);
     assert_eq!(start.failures[0].reason(), "RESOURCE:MEMORY");
     assert!(start.failures[0].arn().contains(":container-instance/default/"));
-    let outcome = world.apply(start.command.expect("two fit"));
+    let outcome = world.apply(start.command.expect("two tasks fit"));
     assert_eq!(outcome, Outcome::Started { refused: vec![] });
 
     let secret = json!({"overrides": {"taskRoleArn": "role"}});
-    let start = run(&mut world, &secret).expect("admitted");
+    let start = run(&mut world, &secret).expect("the request is valid");
     assert_eq!((start.command, start.tasks.len()), (None, 0));
     assert_eq!(start.failures[0].reason(), "ATTRIBUTE");
 }
@@ -200,15 +201,15 @@ fn what_does_not_fit_is_a_failure_and_the_rest_starts() {
 fn a_token_starts_its_tasks_once() {
     let mut world = furnished();
     let request = json!({"clientToken": "t", "count": 2});
-    let first = run(&mut world, &request).expect("admitted");
-    let racing = run(&mut world, &request).expect("admitted");
+    let first = run(&mut world, &request).expect("the request is valid");
+    let racing = run(&mut world, &request).expect("the request is valid");
     assert_eq!(first.tasks, racing.tasks, "both propose the same tasks");
-    world.apply(first.command.expect("new"));
+    world.apply(first.command.expect("the token is new"));
     let count = world.state.task_count();
-    world.apply(racing.command.expect("not seen yet"));
+    world.apply(racing.command.expect("the token was still unused at validation"));
     assert_eq!(world.state.task_count(), count, "applied once");
 
-    let again = run(&mut world, &request).expect("admitted");
+    let again = run(&mut world, &request).expect("the request is valid");
     assert_eq!((again.command, again.tasks), (None, first.tasks.clone()));
 
     let other = run(&mut world, &json!({"clientToken": "t", "count": 1})).expect_err("a conflict");
@@ -220,7 +221,7 @@ fn a_token_starts_its_tasks_once() {
         .collect();
     assert_eq!(other.resource_ids, arns);
 
-    let another = run(&mut world, &json!({"clientToken": "u", "count": 2})).expect("admitted");
+    let another = run(&mut world, &json!({"clientToken": "u", "count": 2})).expect("the request is valid");
     assert!(another.command.is_some());
     assert!(first.tasks.iter().all(|id| !another.tasks.contains(id)));
 }
@@ -237,7 +238,7 @@ fn start_task_asks_the_named_instances() {
         task::start(&message(&request), &world.state, &mut admission)
     };
     let named = json!([instance.to_string(), elsewhere.to_string(), instance.to_string()]);
-    let started = start(&world, named, json!({})).expect("admitted");
+    let started = start(&world, named, json!({})).expect("the request is valid");
     assert_eq!(started.tasks.len(), 2);
     assert_eq!(started.failures.len(), 1);
     assert_eq!(started.failures[0].reason(), "MISSING");
@@ -260,8 +261,8 @@ fn start_task_asks_the_named_instances() {
 #[test]
 fn tasks_are_stopped_described_and_listed() {
     let mut world = furnished();
-    let started = run(&mut world, &json!({"count": 2, "startedBy": "me"})).expect("admitted");
-    world.apply(started.command.expect("they fit"));
+    let started = run(&mut world, &json!({"count": 2, "startedBy": "me"})).expect("the request is valid");
+    world.apply(started.command.expect("the tasks fit"));
     let [first, second] = started.tasks[..] else { panic!("two tasks") };
     let stop = |request: Json, world: &World| task::stop(&message(&request), &world.state);
     let rows = [
@@ -276,7 +277,7 @@ fn tasks_are_stopped_described_and_listed() {
     for (request, expected) in rows {
         assert_eq!(verdict(stop(request, &world)), format!("InvalidParameterException: {expected}"));
     }
-    let (_, command) = stop(json!({"task": first.to_string()}), &world).expect("admitted");
+    let (_, command) = stop(json!({"task": first.to_string()}), &world).expect("the request is valid");
     world.apply(command);
     let reason =
         world.state.task(first).and_then(|task| task.stop_reason().map(|stop| stop.reason.to_string()));
@@ -284,7 +285,7 @@ fn tasks_are_stopped_described_and_listed() {
 
     let describe = |tasks: Json| task::describe(&message(&json!({"tasks": tasks})), &world.state);
     let (found, failures) =
-        describe(json!([first.to_string(), TaskId::new(7).to_string()])).expect("admitted");
+        describe(json!([first.to_string(), TaskId::new(7).to_string()])).expect("the request is valid");
     assert_eq!((found.len(), failures.len()), (1, 1));
     assert_eq!(verdict(describe(json!([]))), "InvalidParameterException: Tasks cannot be empty.");
 
@@ -311,11 +312,11 @@ fn queued_tasks_wait_instead_of_being_refused() {
         "InvalidParameterException: No Container Instances were found in your cluster."
     );
     let options = json!({"priority": 7, "timeoutSeconds": 60});
-    let queued = run(&mut world, &json!({"count": 3, "queue": options})).expect("it waits");
+    let queued = run(&mut world, &json!({"count": 3, "queue": options})).expect("the request is valid");
     assert_eq!((queued.tasks.len(), queued.failures.len()), (3, 0));
-    world.apply(queued.command.expect("it queues"));
-    let task = world.state.task(queued.tasks[0]).expect("it is there");
-    let queue = task.scheduling.queue.expect("it may wait");
+    world.apply(queued.command.expect("a command queues the tasks"));
+    let task = world.state.task(queued.tasks[0]).expect("the task exists");
+    let queue = task.scheduling.queue.expect("the task has queue options");
     assert!(task.is_queued());
     assert_eq!((queue.priority, queue.deadline), (7, Some(Timestamp::from_unix_ms(1_700_000_060_000))));
 }
@@ -340,9 +341,9 @@ fn a_queue_has_its_own_limits() {
 fn a_queued_call_can_be_repeated() {
     let mut world = furnished();
     let request = json!({"count": 2, "clientToken": "once", "queue": {}});
-    let first = run(&mut world, &request).expect("it waits");
-    world.apply(first.command.expect("it queues"));
-    let second = run(&mut world, &request).expect("it is the same call");
+    let first = run(&mut world, &request).expect("the request is valid");
+    world.apply(first.command.expect("a command queues the tasks"));
+    let second = run(&mut world, &request).expect("the repeated request is valid");
     assert!(second.command.is_none());
     let ids = |mut ids: Vec<TaskId>| {
         ids.sort();
@@ -389,6 +390,6 @@ fn a_cluster_without_hosts_gets_those_of_others_for_tasks_of_fargate() {
     let nowhere = "InvalidParameterException: No Container Instances were found in your cluster.";
     assert_eq!(verdict(run(&mut world, &with(&small, json!({"launchType": "EC2"})))), nowhere);
     world.instance("empty");
-    let refused = run(&mut world, &on_fargate).expect("answered");
+    let refused = run(&mut world, &on_fargate).expect("the request is valid");
     assert_eq!(refused.command, None, "its own host isolates nothing, and it has no claim to others now");
 }

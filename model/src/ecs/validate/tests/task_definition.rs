@@ -189,7 +189,7 @@ fn revisions_are_described_listed_and_deleted() {
         "ClientException: The specified task definition does not exist."
     );
     assert_eq!(verdict(deregister("web:x", &world)), "ClientException: Invalid revision number. Number: x");
-    let (_, command) = deregister("web:11", &world).expect("admitted");
+    let (_, command) = deregister("web:11", &world).expect("the request is valid");
     world.apply(command);
 
     let describe = |reference: &str, world: &World| {
@@ -211,10 +211,10 @@ fn revisions_are_described_listed_and_deleted() {
     assert_eq!(list(json!({"familyPrefix": "we"}), &world), [""; 0], "the whole name of a family");
 
     let request = message(&json!({"taskDefinitions": ["web", "web:11", "web:1", "web:99"]}));
-    let deletion = task_definition::delete(&request, &world.state).expect("admitted");
+    let deletion = task_definition::delete(&request, &world.state).expect("the request is valid");
     let reasons: Vec<&str> = deletion.failures.iter().map(|failure| failure.reason()).collect();
     assert_eq!(reasons, ["INVALID", "ACTIVE", "MISSING"]);
-    world.apply(deletion.command.expect("one is INACTIVE"));
+    world.apply(deletion.command.expect("one revision is INACTIVE"));
     assert_eq!(list(json!({"status": "DELETE_IN_PROGRESS"}), &world), ["web:11"]);
 }
 
@@ -225,7 +225,7 @@ fn families_are_listed_by_prefix_and_status() {
         world.register(&with(&ec2(), json!({"family": family})));
     }
     let request = message(&json!({"taskDefinition": "web:1"}));
-    let (_, command) = task_definition::deregister(&request, &world.state).expect("admitted");
+    let (_, command) = task_definition::deregister(&request, &world.state).expect("the request is valid");
     world.apply(command);
     let list = |request: Json| {
         let page = task_definition::list_families(&message(&request), &world.state).expect("a page");

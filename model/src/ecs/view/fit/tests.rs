@@ -41,7 +41,7 @@ fn names_the_one_condition_that_fails() {
 
     type Change<'a> =
         Box<dyn Fn(&mut crate::ecs::container_instance::ContainerInstance, &mut Situation<'a>) + 'a>;
-    let tasks = u32::try_from(TASKS_PER_INSTANCE).expect("it fits");
+    let tasks = u32::try_from(TASKS_PER_INSTANCE).expect("the limit fits in a u32");
     let rows: Vec<(Change<'_>, Option<Reason>)> = vec![
         (Box::new(|_, _| {}), None),
         (

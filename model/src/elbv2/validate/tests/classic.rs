@@ -31,10 +31,13 @@ fn world() -> World {
     let request =
         classic::CreateLoadBalancerRequest { load_balancer_name: name(), listeners, ..Default::default() };
     let mut admission = world.admission();
-    let command = api::create(&request, &world.state, &mut admission).expect("admitted").1.expect("new");
+    let command = api::create(&request, &world.state, &mut admission)
+        .expect("the request is valid")
+        .1
+        .expect("the load balancer is new");
     assert_eq!(command.level(), 16);
     world.apply(command);
-    assert_eq!(api::create(&request, &world.state, &mut admission).expect("admitted").1, None);
+    assert_eq!(api::create(&request, &world.state, &mut admission).expect("the request is valid").1, None);
     world
 }
 
@@ -66,7 +69,7 @@ fn listeners_health_checks_and_policies_reach_the_proxies() {
         (tcp.stickiness.is_none(), http.stickiness.as_ref().map(|it| it.duration_s)),
         (true, Some(600))
     );
-    for check in [tcp, http].map(|group| group.health_check.clone().expect("checked")) {
+    for check in [tcp, http].map(|group| group.health_check.clone().expect("the group has a health check")) {
         assert_eq!((check.port, check.path.as_str(), check.interval_ms), (8081, "/ready", 10_000));
     }
 }
@@ -96,7 +99,8 @@ fn its_parts_are_hidden_from_version_2_and_are_deleted_with_it() {
 
     let (delete, mut admission) =
         (classic::DeleteLoadBalancerRequest { load_balancer_name: name() }, world.admission());
-    let stale = api::delete(&delete, &world.state, &mut admission).expect("admitted").1.expect("exists");
+    let stale =
+        api::delete(&delete, &world.state, &mut admission).expect("the request is valid").1.expect("exists");
     let more = classic::CreateLoadBalancerListenersRequest {
         load_balancer_name: name(),
         listeners: vec![port("HTTP", 81, 81)],
@@ -132,8 +136,13 @@ fn a_task_is_behind_the_listeners_of_its_host_ports() {
     world.state.instances.insert(host, Arc::new(instance));
     let service = Arc::clone(world.state.services().next().expect("created"));
     let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
-    let mut task =
-        fixture::service_task(1, host.number(), &definition, &service, service.primary().expect("new").id);
+    let mut task = fixture::service_task(
+        1,
+        host.number(),
+        &definition,
+        &service,
+        service.primary().expect("a new service has a primary deployment").id,
+    );
     let bindings = vec![PortBinding {
         container_port: 80,
         host_port: 8080,

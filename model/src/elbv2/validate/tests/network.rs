@@ -20,7 +20,8 @@ fn group(world: &mut World, protocol: &str) -> String {
         ..pb::CreateTargetGroupRequest::default()
     };
     let name = make(world, |state, admission| validate::target_group::create(&request, state, admission));
-    let made = world.state.elb().groups().find(|group| group.name == name).expect("made");
+    let made =
+        world.state.elb().groups().find(|group| group.name == name).expect("the target group was created");
     made.arn(world.state.scope())
 }
 
@@ -31,7 +32,12 @@ fn balancer(world: &mut World) -> String {
         ..pb::CreateLoadBalancerRequest::default()
     };
     let name = make(world, |state, admission| validate::create_balancer(&request, state, admission));
-    let made = world.state.elb().balancers().find(|balancer| balancer.name == name).expect("made");
+    let made = world
+        .state
+        .elb()
+        .balancers()
+        .find(|balancer| balancer.name == name)
+        .expect("the load balancer was created");
     made.arn(world.state.scope())
 }
 

@@ -15,7 +15,7 @@ use crate::validate::tests::world::{World, verdict};
 use crate::validate::{Accepted, Admission};
 
 fn listener_arn(world: &World) -> String {
-    let balancer = world.state.elb().balancers().next().expect("made");
+    let balancer = world.state.elb().balancers().next().expect("the load balancer was created");
     balancer.listener_arn(&balancer.listeners[0], world.state.scope())
 }
 
@@ -59,17 +59,19 @@ fn create(world: &mut World, priority: i32, conditions: Vec<pb::RuleCondition>) 
 fn a_condition_comes_back_in_the_member_of_its_field() {
     let mut world = World::new();
     balanced(&mut world);
-    let arn = create(&mut world, 10, vec![condition("path-pattern", &["/a/*"])]).expect("admitted");
-    let shown = rule::shown_by_arn(std::slice::from_ref(&arn), &world.state).expect("there");
+    let arn =
+        create(&mut world, 10, vec![condition("path-pattern", &["/a/*"])]).expect("the request is valid");
+    let shown = rule::shown_by_arn(std::slice::from_ref(&arn), &world.state).expect("the rule exists");
     assert_eq!(shown[0].priority(), "10");
-    let config = shown[0].conditions[0].path_pattern_config.as_ref().expect("clients look into it");
+    let config =
+        shown[0].conditions[0].path_pattern_config.as_ref().expect("the per-field configuration is set");
     assert_eq!((&config.values, &shown[0].conditions[0].values), (&vec!["/a/*".to_owned()], &config.values));
     let all = rule::describe(
         &pb::DescribeRulesRequest { listener_arn: Some(listener_arn(&world)), ..Default::default() },
         &world.state,
     );
     let priorities: Vec<_> =
-        all.expect("there").items.iter().map(|rule| rule.priority().to_owned()).collect();
+        all.expect("the listener exists").items.iter().map(|rule| rule.priority().to_owned()).collect();
     assert_eq!(priorities, ["10", "default"]);
 }
 
@@ -77,7 +79,7 @@ fn a_condition_comes_back_in_the_member_of_its_field() {
 fn what_makes_no_rule_is_refused_and_the_default_stays() {
     let mut world = World::new();
     balanced(&mut world);
-    create(&mut world, 10, vec![condition("path-pattern", &["/a"])]).expect("admitted");
+    create(&mut world, 10, vec![condition("path-pattern", &["/a"])]).expect("the request is valid");
     let path = || vec![condition("path-pattern", &["/b"])];
     let rows = [
         (create(&mut world, 10, path()), "PriorityInUse: Priority '10' is currently in use"),
@@ -96,7 +98,8 @@ fn what_makes_no_rule_is_refused_and_the_default_stays() {
         &pb::DescribeRulesRequest { listener_arn: Some(listener_arn(&world)), ..Default::default() },
         &world.state,
     );
-    let default = default.expect("there").items.pop().expect("the default").rule_arn;
+    let default =
+        default.expect("the listener exists").items.pop().expect("the default rule is last").rule_arn;
     let deleted = rule::delete(&pb::DeleteRuleRequest { rule_arn: default }, &world.state);
     assert!(verdict(deleted).starts_with("OperationNotPermitted: Default rule"));
 }
@@ -105,12 +108,12 @@ fn what_makes_no_rule_is_refused_and_the_default_stays() {
 fn rules_change_places_in_one_call() {
     let mut world = World::new();
     balanced(&mut world);
-    let one = create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("admitted");
-    let two = create(&mut world, 2, vec![condition("path-pattern", &["/2"])]).expect("admitted");
+    let one = create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("the request is valid");
+    let two = create(&mut world, 2, vec![condition("path-pattern", &["/2"])]).expect("the request is valid");
     let pair =
         |arn: &str, priority| pb::RulePriorityPair { rule_arn: Some(arn.into()), priority: Some(priority) };
     let swap = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 2), pair(&two, 1)] };
-    change(&mut world, |view, _| rule::set_priorities(&swap, view)).expect("admitted");
+    change(&mut world, |view, _| rule::set_priorities(&swap, view)).expect("the request is valid");
     let first = &table(&world.state).listeners[0].rules[0];
     assert_eq!(first.conditions[0].patterns, ["/2"]);
     let onto = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 1)] };
@@ -122,7 +125,7 @@ fn a_proxy_gets_no_listener_that_it_would_serve_otherwise() {
     let mut world = World::new();
     balanced(&mut world);
     assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 1);
-    create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("admitted");
+    create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("the request is valid");
     assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 0);
     assert_eq!(understood(table(&world.state), 1, true).listeners[0].rules.len(), 2);
 }
@@ -153,7 +156,7 @@ fn what_controllers_of_before_do_not_know_waits_for_them() {
 
 /// Returns the security group `front`, which allows TCP traffic to `port` from the CIDR block `from`.
 pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
-    let peer = Peer::Addresses(from.parse().expect("addresses"));
+    let peer = Peer::Addresses(from.parse().expect("a valid CIDR block"));
     SecurityGroup {
         id: "sg-1".into(),
         name: "front".into(),
@@ -169,14 +172,15 @@ pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
 fn what_a_security_group_lets_in_may_connect() {
     let mut world = World::new();
     balanced(&mut world);
-    let arn = world.state.elb().balancers().next().expect("made").arn(world.state.scope());
+    let arn =
+        world.state.elb().balancers().next().expect("the load balancer was created").arn(world.state.scope());
     world.apply(Command::PutSecurityGroup(Box::new(lets_in(80, "10.0.0.0/8"))));
     let set = pb::SetSecurityGroupsRequest {
         load_balancer_arn: Some(arn),
         security_groups: vec!["front".into()],
         ..Default::default()
     };
-    change(&mut world, |view, _| validate::set_security_groups(&set, view)).expect("admitted");
+    change(&mut world, |view, _| validate::set_security_groups(&set, view)).expect("the request is valid");
     let listener = &table(&world.state).listeners[0];
     assert!(listener.is_restricted);
     assert_eq!(listener.sources, ["10.0.0.0/8"]);
@@ -192,7 +196,7 @@ fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
     let named = |id: &str, port| pb::TargetDescription { id: Some(id.into()), port, ..Default::default() };
     let request = |targets| pb::RegisterTargetsRequest { target_group_arn: Some(group.clone()), targets };
     let register = request(vec![named("10.0.0.1", None), named("10.0.0.2", Some(81))]);
-    change(&mut world, |view, _| target::register(&register, view)).expect("admitted");
+    change(&mut world, |view, _| target::register(&register, view)).expect("the request is valid");
     assert_eq!(table(&world.state).target_groups[0].targets, ["10.0.0.1:80", "10.0.0.2:81"]);
     let wrong = target::register(&request(vec![named("i-1", None)]), &world.state);
     assert!(verdict(wrong).starts_with("InvalidTarget: The IP address 'i-1'"));
@@ -211,9 +215,12 @@ fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
     let reports = [wire::Report { targets, ..Default::default() }];
     let told = |targets: Vec<pb::TargetDescription>| {
         let request = pb::DescribeTargetHealthRequest { target_group_arn: Some(group.clone()), targets };
-        let all = target::health(&request, &world.state, &reports).expect("there");
+        let all = target::health(&request, &world.state, &reports).expect("the target group exists");
         let one = |one: pb::TargetHealthDescription| {
-            let (target, health) = (one.target.expect("named"), one.target_health.expect("told"));
+            let (target, health) = (
+                one.target.expect("the description has a target"),
+                one.target_health.expect("the description has a target health"),
+            );
             (target.id().to_owned(), health.state().to_owned(), health.reason().to_owned())
         };
         all.into_iter().map(one).collect::<Vec<_>>()
@@ -230,7 +237,7 @@ fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
         target_group_arn: Some(group.clone()),
         targets: vec![named("10.0.0.1", None)],
     };
-    change(&mut world, |view, _| target::deregister(&deregister, view)).expect("admitted");
+    change(&mut world, |view, _| target::deregister(&deregister, view)).expect("the request is valid");
     assert_eq!(table(&world.state).target_groups[0].targets, ["10.0.0.2:81"]);
 }
 
@@ -238,7 +245,9 @@ fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
 fn a_protected_load_balancer_stays() {
     let mut world = World::new();
     balanced(&mut world);
-    let arn = Some(world.state.elb().balancers().next().expect("made").arn(world.state.scope()));
+    let arn = Some(
+        world.state.elb().balancers().next().expect("the load balancer was created").arn(world.state.scope()),
+    );
     let attribute =
         pb::Attribute { key: Some("deletion_protection.enabled".into()), value: Some("true".into()) };
     let request = pb::ModifyLoadBalancerAttributesRequest {
@@ -246,7 +255,7 @@ fn a_protected_load_balancer_stays() {
         attributes: vec![attribute],
     };
     change(&mut world, |view, admission| validate::modify_balancer_attributes(&request, view, admission))
-        .expect("admitted");
+        .expect("the request is valid");
     let deleted =
         validate::delete_balancer(&pb::DeleteLoadBalancerRequest { load_balancer_arn: arn }, &world.state);
     assert!(verdict(deleted).contains("cannot be deleted because deletion protection is enabled"));
@@ -263,14 +272,16 @@ fn groups_that_keep_their_clients_need_a_rule_that_does() {
         ..Default::default()
     };
     make(&mut world, |view, admission| target_group::create(&request, view, admission));
-    let other = world.state.elb().groups().find(|group| group.name == "other").expect("made");
+    let other =
+        world.state.elb().groups().find(|group| group.name == "other").expect("the target group was created");
     let other = other.arn(world.state.scope());
     let sticky = pb::Attribute { key: Some("stickiness.enabled".into()), value: Some("true".into()) };
     let request = pb::ModifyTargetGroupAttributesRequest {
         target_group_arn: Some(one.clone()),
         attributes: vec![sticky],
     };
-    change(&mut world, |view, _| target_group::modify_attributes(&request, view)).expect("admitted");
+    change(&mut world, |view, _| target_group::modify_attributes(&request, view))
+        .expect("the request is valid");
     let tuple = |arn: &str| pb::TargetGroupTuple { target_group_arn: Some(arn.into()), weight: Some(1) };
     let modify = |stickiness| {
         let config = pb::ForwardConfig {

@@ -33,7 +33,8 @@ fn shop() -> World {
 fn meet_in(world: &mut World, cluster: &str, namespace: &str) {
     let request = json!({"cluster": cluster, "serviceConnectDefaults": {"namespace": namespace}});
     let mut admission = world.admission();
-    let (_, command) = cluster::update(&message(&request), &world.state, &mut admission).expect("admitted");
+    let (_, command) = cluster::update(&message(&request), &world.state, &mut admission)
+        .expect("the cluster update is accepted");
     assert_eq!(world.apply(command), Outcome::Applied);
 }
 
@@ -65,7 +66,7 @@ fn names(world: &World) -> Vec<String> {
 fn a_port_has_a_name_and_an_address_as_long_as_its_service() {
     let mut world = shop();
     let alias = json!({"clientAliases": [{"port": 80, "dnsName": "Web"}]});
-    let (key, command) = create(&mut world, "web", &named(alias)).expect("admitted");
+    let (key, command) = create(&mut world, "web", &named(alias)).expect("the service is accepted");
     world.apply(command);
     let told = told(&world);
     let [(plain, address), (full, same)] = told.as_slice() else { panic!("{told:?}") };
@@ -74,18 +75,19 @@ fn a_port_has_a_name_and_an_address_as_long_as_its_service() {
     let served = table(&world.state);
     let [listener] = served.listeners.as_slice() else { panic!("{served:?}") };
     assert_eq!((listener.port, &listener.address), (80, address));
-    let http = listener.http.as_ref().expect("it speaks HTTP");
+    let http = listener.http.as_ref().expect("the listener has HTTP settings");
     assert_eq!((http.request_timeout_s, http.idle_timeout_s), (15, 300));
     assert_eq!(served.target_groups.len(), 1);
     let older = understood(served, 4, true);
     assert!(older.listeners.is_empty() && older.target_groups.is_empty(), "older proxies are not told");
 
     let request = json!({"cluster": "default", "service": key.name.to_string(), "force": true});
-    let (_, command) = service::delete(&message(&request), &world.state).expect("admitted");
+    let (_, command) = service::delete(&message(&request), &world.state).expect("the deletion is accepted");
     world.apply(command);
     assert_eq!(names(&world), Vec::<String>::new());
     assert!(table(&world.state).listeners.is_empty());
-    let (_, command) = create(&mut world, "other", &named(json!({"discoveryName": "http"}))).expect("free");
+    let (_, command) = create(&mut world, "other", &named(json!({"discoveryName": "http"})))
+        .expect("the discovery name is free again");
     world.apply(command);
     assert_eq!(names(&world), ["http.shop"]);
 }
@@ -95,7 +97,8 @@ fn what_is_to_be_encrypted_goes_by_the_proxy_of_its_host_and_no_other_way() {
     let mut world = shop();
     let issuer =
         json!({"issuerCertificateAuthority": {"awsPcaAuthorityArn": world.state.scope().authority()}});
-    let (_, command) = create(&mut world, "web", &named(json!({"tls": issuer}))).expect("admitted");
+    let (_, command) =
+        create(&mut world, "web", &named(json!({"tls": issuer}))).expect("the service is accepted");
     assert_eq!(command.level(), 11);
     world.apply(command);
     let served = table(&world.state);
@@ -110,7 +113,7 @@ fn what_is_to_be_encrypted_goes_by_the_proxy_of_its_host_and_no_other_way() {
 fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_time() {
     let at = |seconds: i64| crate::core::time::Timestamp::from_unix_ms(seconds * 1_000);
     let mut world = shop();
-    let (key, command) = create(&mut world, "web", &named(json!({}))).expect("admitted");
+    let (key, command) = create(&mut world, "web", &named(json!({}))).expect("the service is accepted");
     world.apply(command);
     let kept =
         |world: &World, seconds| crate::elbv2::view::handover::target_groups(&world.state, at(seconds)).len();
@@ -166,8 +169,9 @@ fn what_could_not_be_obeyed_is_refused() {
 #[test]
 fn of_two_that_want_one_name_at_once_the_second_gets_nothing() {
     let mut world = shop();
-    let first = create(&mut world, "first", &named(json!({}))).expect("free");
-    let second = create(&mut world, "second", &named(json!({}))).expect("still free");
+    let first = create(&mut world, "first", &named(json!({}))).expect("the discovery name is free");
+    let second = create(&mut world, "second", &named(json!({})))
+        .expect("the name is free until the first command is applied");
     world.apply(first.1);
     let before = world.state.clone();
     assert!(matches!(world.try_apply(second.1), Err(Rejection::Stale { .. })));
@@ -188,7 +192,7 @@ fn a_name_that_means_two_things_is_told_with_its_namespace_alone() {
         )
     };
     for namespace in ["shop", "other"] {
-        let (_, command) = create(&mut world, namespace, &alias(namespace)).expect("admitted");
+        let (_, command) = create(&mut world, namespace, &alias(namespace)).expect("the service is accepted");
         world.apply(command);
     }
     assert_eq!(names(&world), ["web.other", "web.shop"]);
@@ -200,7 +204,7 @@ fn a_name_that_means_two_things_is_told_with_its_namespace_alone() {
 #[test]
 fn groups_of_the_tasks_say_who_may_ask_for_them() {
     let mut world = shop();
-    let (_, made) = create(&mut world, "web", &named(json!({}))).expect("admitted");
+    let (_, made) = create(&mut world, "web", &named(json!({}))).expect("the service is accepted");
     world.apply(made);
     let restricted = |world: &World| {
         let served = table(&world.state);
@@ -220,14 +224,15 @@ fn a_new_revision_gets_its_share_of_what_comes_by_name_and_all_tests() {
     let mut world = shop();
     let tests = json!({"header": {"name": "x-try", "value": {"exact": "yes"}}});
     let alias = json!({"clientAliases": [{"port": 80, "testTrafficRules": tests}]});
-    let (key, command) = create(&mut world, "web", &named(alias)).expect("admitted");
+    let (key, command) = create(&mut world, "web", &named(alias)).expect("the service is accepted");
     world.apply(command);
     let update = json!({
         "service": "web", "forceNewDeployment": true,
         "deploymentConfiguration": {"strategy": "CANARY", "canaryConfiguration": {"canaryPercent": 5.0}},
     });
     let mut admission = world.admission();
-    let (_, command) = service::update(&message(&update), &world.state, &mut admission).expect("admitted");
+    let (_, command) =
+        service::update(&message(&update), &world.state, &mut admission).expect("the update is accepted");
     world.apply(command);
     let served = |world: &World| {
         let served = table(&world.state).listeners.remove(0);
@@ -236,7 +241,7 @@ fn a_new_revision_gets_its_share_of_what_comes_by_name_and_all_tests() {
     };
     assert_eq!(served(&world), (vec![1], Vec::new()), "nobody knows yet who has the traffic");
 
-    let service = world.state.service(&key).expect("a service").clone();
+    let service = world.state.service(&key).expect("the service exists").clone();
     let [next, before] = [0, 1].map(|at| service.deployments[at].id);
     let steps = vec![
         RolloutStep::Assign { deployment: next, groups: Vec::new(), before: Some(before) },

@@ -34,7 +34,7 @@ impl Agent {
         let Some(last) = pieces.last() else { return 0 };
         assert_eq!(pieces.iter().filter(|piece| !piece.has_more).collect::<Vec<_>>(), [last]);
         let bytes: Vec<u8> = pieces.iter().flat_map(|piece| piece.names.clone()).collect();
-        let mut news = wire::Names::read(&bytes).expect("it is a message");
+        let mut news = wire::Names::read(&bytes).expect("the update is a valid Names message");
         add_replaced(&self.knows, &last.replaced_parts, &mut news);
         merge(&mut self.knows, news);
         self.digests.extend(&last.digests);

@@ -19,7 +19,7 @@ const SECRET_BYTES: usize = 65_536;
 const SECRETS: usize = 48;
 /// The fingerprint in a secret's name is visible to anyone who can read the task definition. A slow, salted hash makes
 /// guessing a password from it expensive.
-const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the constant is not zero");
 
 /// Maps the service's `secrets` and `configs` to container files, and returns the names and values of the secrets to
 /// store.

@@ -83,10 +83,11 @@ fn add_task(world: &mut World, number: u128, dice: &mut Dice) {
 /// Counts healthy tasks independently of the planner. Only tasks of existing deployments on connected instances count.
 fn healthy(world: &World) -> u32 {
     let is_healthy = |task: &&&Task| {
-        let instance = world.machine.state.instance(task.instance).expect("tasks are on instances");
+        let instance = world.machine.state.instance(task.instance).expect("the task's instance exists");
         let returned = task.created_at < instance.connected_at
             && world.machine.now.since(instance.connected_at) < world.policy.healthy_after;
-        let definition = world.machine.state.task_definition(&task.definition).expect("it is in use");
+        let definition =
+            world.machine.state.task_definition(&task.definition).expect("the task's definition exists");
         let ran = task.observed.started_at.map_or(Duration::ZERO, |at| world.machine.now.since(at));
         let is_well = match task.observed.health {
             Health::Healthy => true,
@@ -98,7 +99,7 @@ fn healthy(world: &World) -> u32 {
         let known = task.deployment().is_some_and(|id| world.service().deployment(id).is_some());
         task.is_running() && instance.connected && !returned && is_well && known
     };
-    u32::try_from(world.wanted().iter().filter(is_healthy).count()).expect("it fits")
+    u32::try_from(world.wanted().iter().filter(is_healthy).count()).expect("the count fits in u32")
 }
 
 /// Counts the PENDING and RUNNING tasks on connected instances.
@@ -107,7 +108,7 @@ fn occupied(world: &World) -> u32 {
     let there = tasks.filter(|task| {
         task.observed.last_status <= TaskStatus::Running && world.machine.state.is_reachable(task)
     });
-    u32::try_from(there.count()).expect("it fits")
+    u32::try_from(there.count()).expect("the count fits in u32")
 }
 
 fn started(plan: &Plan) -> u32 {
@@ -115,7 +116,7 @@ fn started(plan: &Plan) -> u32 {
         Command::StartTasks(start) => start.tasks.len(),
         _ => 0,
     });
-    u32::try_from(starts.sum::<usize>()).expect("it fits")
+    u32::try_from(starts.sum::<usize>()).expect("the count fits in u32")
 }
 
 fn stopped(plan: &Plan) -> BTreeSet<TaskId> {
@@ -145,7 +146,7 @@ pub(super) fn step_within_bounds(world: &mut World) -> Result<bool, TestCaseErro
     let left = healthy(world);
     prop_assert!(left >= floor.min(healthy_before), "{healthy_before} healthy, {left} left of {floor}");
     for id in stopped(&plan) {
-        let task = before.task(id).expect("it is there");
+        let task = before.task(id).expect("the task exists");
         let over = task.deployment().is_none_or(|id| service.deployment(id).is_none());
         prop_assert!(before.is_reachable(task) || over, "{id} is lost, not over");
         prop_assert!(task.desired == DesiredStatus::Running, "{id} was told already");
@@ -197,7 +198,7 @@ proptest! {
             world.machine.now = now;
         }
         prop_assert!(world.service().steady, "{:?}", world.messages());
-        prop_assert_eq!(world.wanted().len(), usize::try_from(desired).expect("it fits"));
+        prop_assert_eq!(world.wanted().len(), usize::try_from(desired).expect("the count fits in usize"));
         prop_assert_eq!(world.service().deployments.len(), 1);
         prop_assert!(world.machine.now.since(START) < Duration::from_secs(300));
     }

@@ -191,14 +191,19 @@ fn is_the_first_on_an_instance_and_its_resources_are_kept() {
     }
     world.machine.register(instance(9, "a", 1000, 1000));
     let awaits = Reason::AwaitsDaemon(service_key("web").name);
-    let refused = place_app(&world.machine.state, 10).expect_err("the daemon comes first");
+    let refused = place_app(&world.machine.state, 10).expect_err("the daemon must be placed first");
     assert!(refused.contains(&awaits), "{refused:?}");
     world.settle();
     assert_eq!(world.wanted_on(9), 1);
     assert_eq!(place_app(&world.machine.state, 900), Ok(InstanceId::new(9)));
 
     // While the daemon's task is being replaced, other tasks cannot take its resources.
-    let id = world.wanted().iter().find(|task| task.instance == InstanceId::new(9)).expect("it is there").id;
+    let id = world
+        .wanted()
+        .iter()
+        .find(|task| task.instance == InstanceId::new(9))
+        .expect("instance 9 has a daemon task")
+        .id;
     world.machine.run(id);
     world.machine.must(Command::StopTasks(StopTasks {
         service: None,
@@ -207,7 +212,8 @@ fn is_the_first_on_an_instance_and_its_resources_are_kept() {
         reason: String::new(),
     }));
     world.machine.end(id);
-    let refused = place_app(&world.machine.state, 901).expect_err("100 units are kept");
+    let refused =
+        place_app(&world.machine.state, 901).expect_err("100 CPU units are reserved for the daemon");
     assert!(refused.iter().any(|reason| reason.shortage().is_some()), "{refused:?}");
     assert_eq!(place_app(&world.machine.state, 900), Ok(InstanceId::new(9)));
 }
@@ -220,7 +226,7 @@ fn says_which_instance_has_no_room() {
     world.machine.start(vec![task(900, 1, &big, "g")]);
     world.settle();
     assert_eq!([1, 2, 3].map(|number| world.wanted_on(number)), [0, 1, 1]);
-    let refused = world.service().refused.clone().expect("it is kept");
+    let refused = world.service().refused.clone().expect("the placement failure is stored");
     assert_eq!(refused.groups, [("cpu".to_owned(), 1)]);
     assert_eq!(refused.closest, Some((InstanceId::new(1), "cpu 100 needed, 50 free".to_owned())));
     assert!(world.messages().iter().any(|text| text.contains("has insufficient CPU units available")));

@@ -35,7 +35,7 @@ fn says_anew_when_the_reason_is_another() {
         world.set_connected(number, false);
     }
     world.settle();
-    let last = world.messages().last().expect("it said something").to_string();
+    let last = world.messages().last().expect("an event was recorded").to_string();
     assert!(last.contains("doesn't have the agent connected"), "{last}");
 }
 
@@ -56,7 +56,7 @@ fn places_what_it_can() {
     let mut world = World::new(70);
     world.settle();
     assert_eq!(world.wanted().len(), 60, "ten fit on each of six instances");
-    let last = world.messages().last().expect("it said something").to_string();
+    let last = world.messages().last().expect("an event was recorded").to_string();
     assert!(
         last.contains("has insufficient CPU units available and has insufficient memory available"),
         "{last}"

@@ -43,7 +43,13 @@ fn spreads_over_zones_and_names_itself_on_its_tasks() {
     let service = world.service().clone();
     let mut zones: BTreeMap<String, u32> = BTreeMap::new();
     for task in world.wanted() {
-        let zone = world.machine.state.instance(task.instance).expect("it is there").zone().to_owned();
+        let zone = world
+            .machine
+            .state
+            .instance(task.instance)
+            .expect("the task's instance exists")
+            .zone()
+            .to_owned();
         *zones.entry(zone).or_default() += 1;
         assert_eq!(&*task.group, "service:web");
         assert_eq!(task.started_by.as_deref(), Some(service.deployments[0].id.to_string().as_str()));

@@ -66,7 +66,12 @@ fn a_returned_task_that_is_dead_costs_no_living_one() {
     world.come_to_rest();
     world.set_connected(1, true);
     world.settle();
-    let dead = world.wanted().iter().find(|task| task.instance == InstanceId::new(1)).expect("it is").id;
+    let dead = world
+        .wanted()
+        .iter()
+        .find(|task| task.instance == InstanceId::new(1))
+        .expect("instance 1 has a task")
+        .id;
     world.machine.end(dead);
     world.wait(world.policy.healthy_after);
     world.settle();
@@ -78,7 +83,12 @@ fn a_returned_task_that_is_dead_costs_no_living_one() {
 fn lost_tasks_of_a_deployment_are_kept_while_it_lives_and_stopped_after_it() {
     let mut world = World::new(6);
     world.come_to_rest();
-    let on_lost = world.wanted().iter().find(|task| task.instance == InstanceId::new(1)).expect("it is").id;
+    let on_lost = world
+        .wanted()
+        .iter()
+        .find(|task| task.instance == InstanceId::new(1))
+        .expect("instance 1 has a task")
+        .id;
     world.set_connected(1, false);
     world.deploy(|_| {});
     world.settle();
@@ -128,7 +138,12 @@ fn a_lost_task_that_has_a_successor_does_not_stand_in_for_one_that_crashes() {
     world.come_to_rest();
     world.lose(1);
     world.come_to_rest();
-    let crashed = world.wanted().iter().find(|task| task.instance != InstanceId::new(1)).expect("it is").id;
+    let crashed = world
+        .wanted()
+        .iter()
+        .find(|task| task.instance != InstanceId::new(1))
+        .expect("another instance has a task")
+        .id;
     world.machine.end(crashed);
     assert_eq!(world.shown(), (5, 0, 1));
     // Lose a second host. Whether or not it ran a replacement, its tasks count as running until they are replaced.

@@ -102,7 +102,7 @@ impl World {
     fn running_in<const N: usize>(&self, providers: [&str; N]) -> [usize; N] {
         let running: Vec<_> = self.wanted().into_iter().filter(|task| task.is_running()).collect();
         for task in running.iter().filter(|task| task.pool().is_some()) {
-            let host = self.machine.state.instance(task.instance).expect("it is placed");
+            let host = self.machine.state.instance(task.instance).expect("the task's instance exists");
             assert_eq!(host.attribute(ATTRIBUTE), task.pool());
         }
         providers
@@ -239,7 +239,12 @@ fn the_blue_revision_stays_on_its_provider_while_green_waits() {
     world.update(|update| update.settings = Some(DeploymentSettings { shifting, ..Default::default() }));
     world.switch_to(&[("b", 0, 1)]);
     world.pass();
-    let blue = world.wanted().iter().find(|task| task.is_running()).expect("blue runs").id;
+    let blue = world
+        .wanted()
+        .iter()
+        .find(|task| task.is_running())
+        .expect("a task of the blue revision is running")
+        .id;
     world.machine.end(blue);
     world.pass();
     assert_eq!((world.running_in(["a", "b"]), world.queued()), ([2, 0], 2));

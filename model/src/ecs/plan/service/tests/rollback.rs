@@ -11,7 +11,7 @@ use crate::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
 
 impl World {
     fn primary(&self) -> DeploymentId {
-        self.service().primary().expect("it has one").id
+        self.service().primary().expect("the service has a primary deployment").id
     }
 
     /// Fails every task of every deployment, repeatedly, until the service deployment ends.

@@ -116,7 +116,7 @@ fn an_unhealthy_task_is_replaced_before_it_is_stopped() {
     world.wait(world.policy.healthy_after);
     world.settle();
     assert_eq!(world.wanted().len(), 2);
-    let stop = world.task(sick).stop_reason().expect("it was stopped").clone();
+    let stop = world.task(sick).stop_reason().expect("the task was stopped").clone();
     assert_eq!(&*stop.reason, "Task failed container health checks");
     world.come_to_rest();
 }
@@ -152,7 +152,12 @@ fn with_a_health_check_only_its_verdict_counts() {
     world.wait(Duration::from_secs(3600));
     world.settle();
     assert_eq!(world.wanted().len(), 2, "it runs, and nobody said that it is healthy");
-    let new = world.wanted().iter().find(|task| task.definition.revision == 2).expect("it runs").id;
+    let new = world
+        .wanted()
+        .iter()
+        .find(|task| task.definition.revision == 2)
+        .expect("a task of the new revision is running")
+        .id;
     world.machine.observe(new, |observed| observed.health = Health::Healthy);
     world.settle();
     assert_eq!(world.wanted().len(), 1);

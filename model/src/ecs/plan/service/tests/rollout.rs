@@ -34,7 +34,7 @@ impl World {
     }
 
     pub(super) fn record(&self) -> &ServiceDeployment {
-        self.service().records.deployments.back().expect("there was one")
+        self.service().records.deployments.back().expect("the service has a deployment record")
     }
 
     /// Returns the ids of the deployment's tasks with desired status RUNNING.
@@ -65,12 +65,12 @@ impl World {
 #[test]
 fn the_breaker_trips_at_its_threshold_and_goes_back_to_what_worked() {
     let mut world = World::with_breaker(2, true);
-    let good = world.service().primary().expect("it has one").id;
+    let good = world.service().primary().expect("the service has a primary deployment").id;
     let before = world.of(good);
     let bad = world.deploy(|_| {});
     world.fail_to_pull(bad, 2);
     let service = world.service();
-    let primary = service.primary().expect("it has one");
+    let primary = service.primary().expect("the service has a primary deployment");
     assert_eq!((primary.id, primary.status), (good, DeploymentStatus::Primary), "{:?}", world.messages());
     let expected = format!("ECS deployment circuit breaker: rolling back to deploymentId {good}.");
     assert_eq!(world.record().rollback.as_ref().map(|back| &back.reason), Some(&expected));
@@ -87,7 +87,7 @@ fn the_breaker_trips_at_its_threshold_and_goes_back_to_what_worked() {
     let record = world.record();
     assert_eq!(record.status, ServiceDeploymentStatus::RollbackSuccessful);
     assert_eq!((record.target, record.failures), (bad, 4));
-    let first = record.first_failure.as_ref().expect("it failed");
+    let first = record.first_failure.as_ref().expect("the first failure was recorded");
     assert_eq!(first.reason, "CannotPullContainerError: no such image");
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Completed));
 }
@@ -95,12 +95,12 @@ fn the_breaker_trips_at_its_threshold_and_goes_back_to_what_worked() {
 #[test]
 fn without_rollback_a_failed_deployment_starts_nothing_more_and_stops_nothing() {
     let mut world = World::with_breaker(2, false);
-    let good = world.service().primary().expect("it has one").id;
+    let good = world.service().primary().expect("the service has a primary deployment").id;
     let before = world.of(good);
     let bad = world.deploy(|_| {});
     world.fail_to_pull(bad, 2);
     world.come_to_rest();
-    let primary = world.service().primary().expect("it has one");
+    let primary = world.service().primary().expect("the service has a primary deployment");
     assert_eq!((primary.id, primary.rollout), (bad, Rollout::Failed));
     assert_eq!(primary.rollout_reason, "ECS deployment circuit breaker: tasks failed to start.");
     assert_eq!((world.of(good), world.of(bad)), (before, Vec::new()));
@@ -114,7 +114,7 @@ fn without_rollback_a_failed_deployment_starts_nothing_more_and_stops_nothing() 
 #[test]
 fn a_crash_after_running_counts_as_well() {
     let mut world = World::with_breaker(1, true);
-    let good = world.service().primary().expect("it has one").id;
+    let good = world.service().primary().expect("the service has a primary deployment").id;
     let bad = world.deploy(|_| {});
     for _ in 0..3 {
         world.settle();
@@ -133,7 +133,7 @@ fn a_crash_after_running_counts_as_well() {
 #[test]
 fn failing_health_checks_trip_the_breaker() {
     let mut world = World::with_breaker(1, true);
-    let good = world.service().primary().expect("it has one").id;
+    let good = world.service().primary().expect("the service has a primary deployment").id;
     let bad = world.deploy(|next| next.facts.containers[0].health_check = true);
     for _ in 0..40 {
         world.settle();
@@ -190,7 +190,7 @@ fn a_deployment_that_fits_nowhere_fails_after_a_while_and_recovers_without_break
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::InProgress));
     world.wait(Duration::from_secs(10));
     world.settle();
-    let primary = world.service().primary().expect("it has one");
+    let primary = world.service().primary().expect("the service has a primary deployment");
     assert_eq!((primary.id, primary.rollout), (id, Rollout::Failed));
     assert!(primary.rollout_reason.contains("no container instance is large enough"), "{primary:?}");
     world.machine.register(crate::fixture::instance(99, "a", 20_000, 20_000));
@@ -206,11 +206,11 @@ fn an_image_that_is_missing_fails_fast_without_breaker_too() {
     let id = world.deploy(|_| {});
     world.fail_to_pull(id, 1);
     world.settle();
-    let primary = world.service().primary().expect("it has one");
+    let primary = world.service().primary().expect("the service has a primary deployment");
     assert_eq!(primary.rollout, Rollout::Failed, "{:?}", world.messages());
     assert!(primary.rollout_reason.contains("CannotPullContainerError: no such image"), "{primary:?}");
     world.come_to_rest();
-    let primary = world.service().primary().expect("it has one");
+    let primary = world.service().primary().expect("the service has a primary deployment");
     assert_eq!((primary.id, primary.rollout), (id, Rollout::Completed), "the scheduler never gave up");
 }
 
@@ -243,7 +243,7 @@ fn a_deployment_is_stopped_with_or_without_a_way_back() {
     ] {
         let mut world = World::new(2);
         world.come_to_rest();
-        let old = world.service().primary().expect("it has one").id;
+        let old = world.service().primary().expect("the service has a primary deployment").id;
         let new = world.deploy(|_| {});
         world.settle();
         let (key, id) = (world.service().key.clone(), world.record().id);
@@ -260,7 +260,7 @@ fn a_deployment_is_stopped_with_or_without_a_way_back() {
 fn an_earlier_revision_comes_back_with_the_images_that_it_ran() {
     let mut world = World::new(1);
     world.come_to_rest();
-    let first = world.service().primary().expect("it has one").clone();
+    let first = world.service().primary().expect("the service has a primary deployment").clone();
     world.deploy(|_| {});
     world.come_to_rest();
     let images = [("app".to_owned(), "sha256:01".to_owned())].into();
@@ -272,7 +272,7 @@ fn an_earlier_revision_comes_back_with_the_images_that_it_ran() {
     world.come_to_rest();
     let task = world.of(deployment)[0];
     assert_eq!(world.task(task).definition, first.task_definition);
-    let images = world.task(task).images.clone().expect("pinned");
+    let images = world.task(task).images.clone().expect("the image digests are pinned");
     assert_eq!(images.get("app").map(String::as_str), Some("sha256:01"));
 }
 
@@ -306,8 +306,8 @@ fn the_first_task_of_a_revision_decides_what_its_tag_means() {
     });
     world.scale(2);
     world.settle();
-    let next = world.of(id).into_iter().find(|known| *known != task).expect("a second one");
-    let images = world.task(next).images.clone().expect("pinned");
+    let next = world.of(id).into_iter().find(|known| *known != task).expect("a second task was started");
+    let images = world.task(next).images.clone().expect("the image digests are pinned");
     assert_eq!(images.get("app").map(String::as_str), Some("sha256:42"));
 }
 

@@ -90,7 +90,7 @@ impl World {
                     &self.machine.state,
                     &mut admission,
                 );
-                self.machine.must(accepted.expect("there is an earlier revision").1);
+                self.machine.must(accepted.expect("an earlier revision exists").1);
             }
             Action::Listen(id, weights) => {
                 let default_actions = self.forward(weights);
@@ -145,14 +145,15 @@ impl World {
     }
 
     fn edit(&mut self, change: impl FnOnce(&mut Vec<Listener>)) {
-        let mut balancer = self.machine.state.elb().balancers().next().expect("created").clone();
+        let mut balancer =
+            self.machine.state.elb().balancers().next().expect("the load balancer was created").clone();
         balancer.generation += 1;
         change(&mut balancer.listeners);
         self.machine.must(Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))));
     }
 
     fn listeners(&self) -> &[Listener] {
-        &self.machine.state.elb().balancers().next().expect("created").listeners
+        &self.machine.state.elb().balancers().next().expect("the load balancer was created").listeners
     }
 
     /// Returns the service's target groups that receive traffic but have no healthy task.
@@ -187,7 +188,9 @@ impl World {
             }
             Action::Single(group) => owns(group) && (group == 0 || is_assigned),
             Action::RollBack => {
-                let earlier = service.records.predecessor(service.primary().expect("active").id);
+                let earlier = service
+                    .records
+                    .predecessor(service.primary().expect("the service has a primary deployment").id);
                 let balancer = earlier.and_then(|revision| revision.spec.load_balancers.first());
                 balancer.is_some_and(|one| service.target_groups().any(|own| own == one.target_group_arn()))
             }
@@ -217,7 +220,8 @@ fn rolling_back_the_first_canary_restores_every_listener_and_keeps_the_service_d
         ..Default::default()
     };
     let mut admission = world.admission();
-    let (_, command) = service::update(&request, &world.machine.state, &mut admission).expect("accepted");
+    let (_, command) =
+        service::update(&request, &world.machine.state, &mut admission).expect("the update is accepted");
     world.machine.must(command);
     assert_eq!(world.service().target_groups().count(), 2);
 }
@@ -258,7 +262,7 @@ fn an_unrelated_target_group_keeps_its_proportion() {
 #[test]
 fn only_the_named_rule_leaves_a_target_group_that_has_other_targets() {
     let mut world = World::exposed();
-    let mut blue = world.machine.state.elb().groups().next().expect("created").clone();
+    let mut blue = world.machine.state.elb().groups().next().expect("the target group was created").clone();
     blue.generation += 1;
     blue.targets.push(Target { id: "10.0.0.1".into(), port: 80, zone: "a".into() });
     world.machine.must(Command::Elb(elbv2::Command::PutGroup(Box::new(blue))));

@@ -89,7 +89,7 @@ impl World {
     /// Returns the ARN of a listener's default rule. Listener 0 carries production traffic, and listener 1 test
     /// traffic.
     pub(super) fn rule(&self, listener: usize) -> String {
-        let balancer = self.machine.state.elb().balancers().next().expect("made");
+        let balancer = self.machine.state.elb().balancers().next().expect("the load balancer was created");
         let listener = &balancer.listeners[listener];
         balancer.rule_arn(listener, listener.id, self.machine.state.scope())
     }
@@ -99,7 +99,7 @@ impl World {
         let groups = self.groups();
         let of = |listener| {
             weight::share(&self.machine.state, &self.rule(listener), [&groups[0], &groups[1]])
-                .expect("a share")
+                .expect("the rule forwards to the two target groups")
         };
         [of(0), of(1)]
     }
@@ -315,7 +315,7 @@ fn hooks_hold_up_every_step() {
     let mut seen = Vec::new();
     for _ in 0..6 {
         world.serve(20);
-        let run = world.record().hooks.last().expect("one waits").clone();
+        let run = world.record().hooks.last().expect("a hook is waiting").clone();
         let moved = world.shares().map(|share| share.abs_diff(busy[0]));
         seen.push((run.stage, moved));
         let go_on = ContinueServiceDeployment {

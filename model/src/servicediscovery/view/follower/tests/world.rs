@@ -41,7 +41,7 @@ pub(super) fn addresses() -> impl Iterator<Item = Ipv4Addr> {
 }
 
 fn block(text: &str) -> Block {
-    text.parse().expect("a block")
+    text.parse().expect("the text is a valid CIDR block")
 }
 
 /// Returns a random security group id or name. The group may not exist.
@@ -302,12 +302,13 @@ impl World {
         let id = TaskId::new(number.into());
         if self.state.task(id).is_none() {
             let groups = (0..=dice.below(2)).map(|_| group(dice)).collect();
-            let address = addresses().nth(usize::try_from(2 * number + dice.below(2)).expect("it is small"));
+            let address = addresses()
+                .nth(usize::try_from(2 * number + dice.below(2)).expect("the index fits in usize"));
             self.put_task(
                 number,
                 (dice.below(SERVICES), dice.below(HOSTS) + 1),
                 groups,
-                address.expect("it has one"),
+                address.expect("every task has two addresses"),
             );
         } else if dice.percent(30) {
             self.state.remove_task(id);

@@ -28,11 +28,16 @@ impl World {
     /// Returns the number of queued tasks for which an Auto Scaling group must add capacity.
     fn demand_on(&self, group: &str, cluster: &str) -> usize {
         let state = &self.machine.state;
-        capacity_provider::waiting(state, state.asg().group(group).expect("it exists"), &cluster.into()).len()
+        capacity_provider::waiting(
+            state,
+            state.asg().group(group).expect("the group exists"),
+            &cluster.into(),
+        )
+        .len()
     }
 
     fn change_group(&mut self, name: &str, change: impl FnOnce(&mut Group)) {
-        let mut group = Group::clone(self.machine.state.asg().group(name).expect("it exists"));
+        let mut group = Group::clone(self.machine.state.asg().group(name).expect("the group exists"));
         change(&mut group);
         self.machine.must(autoscaling::Command::PutGroup(Box::new(group)).into());
     }
@@ -162,10 +167,11 @@ fn a_task_fails_after_its_waiting_time_and_counts_for_the_circuit_breaker() {
     let new = world.deploy(|definition| definition.facts.containers[0].memory_mib = 200);
     world.pass();
     assert_eq!(world.service().primary().map(|it| (it.id, it.rollout)), Some((new, Rollout::InProgress)));
-    let first = world.wanted().iter().find(|task| task.is_queued()).expect("it waits for a larger host").id;
+    let first =
+        world.wanted().iter().find(|task| task.is_queued()).expect("a task is queued for a larger host").id;
     world.wait(WAIT);
     world.pass();
-    let stop = world.task(first).stop_reason().expect("it has stopped");
+    let stop = world.task(first).stop_reason().expect("the task has stopped");
     assert_eq!(stop.code, StopCode::TaskFailedToStart);
     assert!(stop.reason.contains("insufficient memory"), "{}", stop.reason);
     assert_eq!((world.queued(), world.service().primary().map(|it| it.failed_tasks)), (1, Some(1)));
@@ -230,7 +236,7 @@ fn a_task_whose_volume_is_on_a_host_does_not_wait_for_another() {
     assert_eq!(world.demand_on("a", CLUSTER), 1, "a new volume can be anywhere");
     world.host(1, "a", 1);
     world.come_to_rest();
-    let volume = world.machine.state.volume(&CLUSTER.into(), "data").expect("it was created");
+    let volume = world.machine.state.volume(&CLUSTER.into(), "data").expect("the volume was created");
     assert_eq!(volume.host, Some(InstanceId::new(1)));
     world.set_status(1, InstanceStatus::Draining);
     world.pass();

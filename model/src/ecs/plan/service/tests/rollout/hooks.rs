@@ -27,7 +27,7 @@ fn migration() -> DeploymentSettings {
 
 /// Makes the task of the current lifecycle hook exit with `exit_code`, and returns the task's id.
 fn finish_hook(world: &mut World, exit_code: i32) -> TaskId {
-    let task = world.record().hooks.last().and_then(|run| run.task).expect("a hook runs a task");
+    let task = world.record().hooks.last().and_then(|run| run.task).expect("the current hook has a task");
     world.machine.run(task);
     let now = world.machine.now;
     world.machine.observe(task, |observed| {
@@ -52,7 +52,7 @@ fn finish_hook(world: &mut World, exit_code: i32) -> TaskId {
 fn a_migration_gates_the_first_task_of_a_deployment() {
     let mut world = World::new(2);
     world.come_to_rest();
-    let old = world.service().primary().expect("it has one").id;
+    let old = world.service().primary().expect("the service has a primary deployment").id;
     world.configure(migration());
     let new = world.deploy(|_| {});
     world.settle();
@@ -76,7 +76,7 @@ fn a_migration_gates_the_first_task_of_a_deployment() {
 fn a_migration_that_fails_ends_the_deployment_before_it_began() {
     let mut world = World::new(2);
     world.come_to_rest();
-    let old = world.service().primary().expect("it has one").id;
+    let old = world.service().primary().expect("the service has a primary deployment").id;
     let before = world.of(old);
     world.configure(migration());
     let new = world.deploy(|_| {});
@@ -97,12 +97,12 @@ fn a_migration_is_stopped_when_another_deployment_takes_over() {
     world.configure(migration());
     world.deploy(|_| {});
     world.settle();
-    let first = world.record().hooks[0].task.expect("it runs one");
+    let first = world.record().hooks[0].task.expect("the hook has a task");
     world.machine.run(first);
     world.deploy(|_| {});
     world.settle();
     assert_eq!(world.task(first).desired, DesiredStatus::Stopped);
-    let second = world.record().hooks[0].task.expect("it runs one");
+    let second = world.record().hooks[0].task.expect("the hook has a task");
     assert_eq!(world.task(second).desired, DesiredStatus::Running);
 }
 
@@ -110,7 +110,7 @@ fn a_migration_is_stopped_when_another_deployment_takes_over() {
 fn a_pause_after_scale_up_keeps_the_old_tasks_until_it_is_over() {
     let mut world = World::new(2);
     world.come_to_rest();
-    let old = world.service().primary().expect("it has one").id;
+    let old = world.service().primary().expect("the service has a primary deployment").id;
     world.configure(hook(HookTarget::Pause, Stage::PostScaleUp));
     let new = world.deploy(|_| {});
     for _ in 0..30 {
