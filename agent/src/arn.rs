@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_is_named_in_full() {
+    fn the_cluster_arn_is_derived_from_the_task_arn() {
         let arn = "arn:aws:ecs:us-east-1:000000000000:task/prod/0123";
         assert_eq!(cluster(arn).as_deref(), Some("arn:aws:ecs:us-east-1:000000000000:cluster/prod"));
         assert_eq!(cluster("0123"), None);

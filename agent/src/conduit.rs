@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_carried_out_once_and_there_are_only_so_many() {
+    fn duplicate_requests_and_requests_over_the_limit_are_rejected() {
         let requests = Arc::<Mutex<Requests>>::default();
         let first = Slot::take(&requests, "0");
         assert!(first.is_ok());

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_mistakes_are_told_at_once() {
+    fn all_configuration_errors_are_reported_at_once() {
         let config =
             Config { controllers: vec!["nowhere".to_owned()], launch_concurrency: 0, ..Config::default() };
         let mistakes = config.mistakes().join("\n");
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn simulated_instances_take_turns_in_the_zones() {
+    fn simulated_instances_are_assigned_to_zones_round_robin() {
         let zones = ["a", "b"].map(str::to_owned).to_vec();
         let config = Config { runtime: RuntimeKind::Sim, zones, sim_count: 3, ..Config::default() };
         let zones: Vec<_> = (0..3).filter_map(|number| config.options(number).declared.zone).collect();
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_survive_a_file() {
+    fn the_default_configuration_can_be_serialised() {
         let text = toml_of(&Config::default());
         assert!(text.contains("stop_timeout"), "{text}");
     }

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_is_mounted_from_the_server_that_the_host_knows_for_it() {
+    fn a_file_system_is_mounted_from_its_configured_server() {
         let known = FileSystems::from([
             ("fs-1".to_owned(), "10.0.0.5:/srv".parse().unwrap()),
             ("fs-1/fsap-2".to_owned(), "nas:/srv/app,protected,ro".parse().unwrap()),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_file_system_is_refused() {
+    fn malformed_file_system_locations_are_rejected() {
         for text in ["", "nas", ":/srv", "nas:srv", "nas:/srv,", "nas:/srv,,ro"] {
             assert!(text.parse::<FileSystem>().is_err(), "{text}");
         }

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hung_runtime_is_impaired_once_and_a_slow_one_never() {
+    async fn a_hung_runtime_is_marked_impaired_once_and_a_slow_one_is_not() {
         assert!(changes(&[15, 19, 0, 17, 19]).await.is_empty(), "slow");
         assert!(changes(&[-1; 4]).await.is_empty(), "restarted");
         assert_eq!(changes(&[100]).await, [true, false], "hung");

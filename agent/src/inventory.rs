@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_keeps_is_not_offered() {
+    fn reserved_resources_are_not_offered() {
         let declared = Declared {
             reserved_cpu_units: 48,
             reserved_memory_mib: 96,
@@ -179,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn more_reserved_than_there_is_leaves_nothing() {
+    fn reserving_more_than_the_host_has_leaves_zero() {
         let declared = Declared { reserved_memory_mib: 10_000, ..Declared::default() };
         assert_eq!(Inventory::new(&declared, &host()).capacity.memory_mib, 0);
     }
 
     #[test]
-    fn the_operator_has_the_last_word_on_attributes() {
+    fn custom_attributes_override_detected_ones() {
         let attribute = ("ecs.os-family".to_owned(), "FLATCAR".to_owned());
         let declared = Declared {
             zone: Some("a".to_owned()),

@@ -42,7 +42,7 @@ mod tests {
 
     #[cfg(target_endian = "little")]
     #[test]
-    fn only_those_count_who_can_be_reached() {
+    fn only_non_loopback_listeners_count() {
         let line =
             |local: &str, state: &str| format!("   0: {local} 00000000:0000 {state} 00000000:00000000\n");
         let table = [
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_of_this_process_is_seen() {
+    fn finds_a_listener_of_this_process() {
         let listener = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         assert!(ports(std::process::id()).contains(&port));

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn every_task_of_either_side_is_in_exactly_one_part_of_the_difference() {
+    fn every_task_is_in_exactly_one_part_of_the_difference() {
         let set = Set {
             generation: 1,
             tasks: BTreeMap::from([task("new", false), task("old", true), task("same", false)]),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_survives_its_way_through_the_ledger() {
+    fn a_task_round_trips_through_its_ledger_message() {
         let (_, task) = task("t", true);
         let again = DesiredTask::from_message(task.to_message(), &Interner::default());
         assert_eq!(*task, again);

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_acknowledged_is_sent_again_in_the_next_session() {
+    fn unacknowledged_reports_are_resent_in_the_next_session() {
         let outbox = Outbox::default();
         outbox.put(vec![report("a", 1)]);
         next(&outbox);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_report_replaces_the_one_that_was_sent_in_vain() {
+    fn a_newer_report_replaces_an_unacknowledged_one() {
         let outbox = Outbox::default();
         outbox.put(vec![report("a", 1)]);
         next(&outbox);

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_read_as_runc_reads_it() {
+    fn arguments_are_parsed_as_runc_parses_them() {
         let create = call(&[
             "--runsc",
             "/opt/runsc",
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_names_a_sandbox_is_put_there_and_does_not_see_it() {
+    fn the_sandbox_variable_is_replaced_by_annotations() {
         let rows = [
             (json!(["A=b"]), None, json!({ "k": "v" })),
             (

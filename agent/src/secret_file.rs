@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_text_is_there_and_others_cannot_read_it() {
+    fn a_write_replaces_the_file_and_only_the_owner_can_read_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.key");
         for text in ["first", "second"] {

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_for_their_container_and_go_with_their_task() {
+    fn files_have_the_right_modes_and_are_removed_with_their_task() {
         let scratch = tempfile::tempdir().unwrap();
         let files = TaskFiles { folder: scratch.path().join("instance") };
         let first = files.write("t1", "web-0", b"secret").unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_memory_is_taken_for_memory() {
+    fn other_file_systems_are_not_mistaken_for_tmpfs() {
         assert!(!is_memory(Path::new("/proc")));
         assert!(!is_memory(Path::new("/does-not-exist")));
     }

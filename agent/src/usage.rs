@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_what_was_used_between_two_looks() {
+    fn a_sample_is_the_difference_between_two_readings() {
         let usage = Usage::default();
         usage.note(key("t", "app"), look("r", 1_000, 5_000_000));
         assert!(usage.of_task("t", 0)[0].samples.is_empty());
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_of_a_task_is_the_sum_of_its_containers() {
+    fn a_tasks_latest_sample_is_the_sum_of_its_containers() {
         let usage = Usage::default();
         for (at_ms, cpu_ns) in [(0, 0), (5_000, 2_000_000), (10_000, 3_000_000)] {
             usage.note(key("t", "app"), look("r", at_ms, cpu_ns));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_was_started_again_begins_anew() {
+    fn a_container_restart_resets_the_baseline() {
         let usage = Usage::default();
         usage.note(key("t", "app"), look("r", 1_000, 9_000));
         usage.note(key("t", "app"), look("r", 6_000, 10));
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_an_hour_is_forgotten() {
+    fn samples_older_than_an_hour_are_dropped() {
         let usage = Usage::default();
         let hour = i64::try_from(USAGE_KEPT.as_millis()).unwrap();
         for at in [0, 5_000, 10_000] {
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_the_containers_that_are_watched() {
+    fn the_number_of_tracked_containers_is_bounded() {
         let usage = Usage::default();
         for number in 0..=USAGE_CONTAINERS {
             usage.note(key(&format!("{number:04}"), "app"), look("r", 0, 0));

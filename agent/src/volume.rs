@@ -44,7 +44,7 @@ mod tests {
     use crate::runtime::sim::{Options, Sim};
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_that_an_outdated_list_shows_as_running_has_exited() {
+    async fn containers_in_a_stale_list_are_inspected_for_their_status() {
         let options = Options { list_latency: Duration::from_secs(2), ..Options::default() };
         let sim = Sim::new(options, Clock::simulated(1_000), Entropy::seeded(1));
         let labels = [(label::VOLUMES.to_owned(), "rows".to_owned())].into();

@@ -126,7 +126,7 @@ async fn reports(peer: &mut Peer) -> wire::Reports {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manifest_is_followed_and_what_becomes_of_it_is_told() {
+async fn a_manifest_is_applied_and_its_outcome_is_reported() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);
     let agent = world.agent(&["a:1"], &shutdown).await;
@@ -171,7 +171,7 @@ async fn reports_are_sent_again_until_they_are_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_controller_is_found_and_hears_what_the_first_one_did_not() {
+async fn unacknowledged_reports_are_resent_to_the_next_controller() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let scope = shutdown.child();
     let first = Controller::start(&world.network, "a:1", &scope);
@@ -191,7 +191,7 @@ async fn another_controller_is_found_and_hears_what_the_first_one_did_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn controllers_that_nobody_configured_are_found_also_after_a_restart() {
+async fn learned_controllers_are_used_even_after_a_restart() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let (life, scope) = (shutdown.child(), shutdown.child());
     let first = Controller::start(&world.network, "a:1", &scope);
@@ -216,7 +216,7 @@ async fn controllers_that_nobody_configured_are_found_also_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_controller_that_stops_its_heartbeats_is_left() {
+async fn the_agent_reconnects_when_controller_heartbeats_stop() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);
     world.agent(&["a:1"], &shutdown).await;
@@ -266,7 +266,7 @@ async fn stop_candidates_are_stopped_when_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn logs_are_pushed_to_whoever_asked() {
+async fn logs_are_pushed_to_the_requesting_controller() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);
     world.agent(&["a:1"], &shutdown).await;
@@ -293,7 +293,7 @@ async fn logs_are_pushed_to_whoever_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_conduit_is_opened_once_whichever_controllers_ask() {
+async fn an_exec_request_runs_only_once_across_controllers() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let first = Controller::start(&world.network, "a:1", &shutdown);
     let second = Controller::start(&world.network, "b:1", &shutdown);
@@ -333,7 +333,7 @@ async fn a_conduit_is_opened_once_whichever_controllers_ask() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_of_a_task_that_is_over_can_still_be_read() {
+async fn the_log_of_a_finished_task_can_still_be_read() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);
     world.agent(&["a:1"], &shutdown).await;

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_is_written_when_it_is_due_and_the_oldest_goes() {
+    async fn writes_backups_when_due_and_deletes_the_oldest() {
         let dir = tempfile::tempdir().unwrap();
         let schedule = Schedule { dir: dir.path().join("backups"), every: HOUR, kept: 2, images: false };
         let at = |hours: i64| Timestamp::from_unix_ms(1_700_000_000_000 + hours * 3_600_000);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_as_what_it_is_of() {
+    fn a_backup_decodes_to_the_original_state() {
         let bytes = encode(&Installation::default(), 3, Timestamp::from_unix_ms(5), &BTreeMap::new(), false);
         let (header, state) = berth_process::backup::read(&bytes).unwrap();
         assert_eq!((header.generation, header.taken_at_ms), (3, 5));

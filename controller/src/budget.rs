@@ -122,7 +122,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     #[test]
-    fn what_is_left_of_a_disk_is_shared_out() {
+    fn stores_share_the_space_above_the_reserve() {
         let small = Space { total: 160 * MIB, free: 100 * MIB };
         assert_eq!((small.reserve(), small.allowance(5 * MIB, GIB)), (80 * MIB, 25 * MIB));
         assert_eq!(small.log_bytes(128 * MIB), 10 * MIB);

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_is_taken_from_a_caller_than_the_other_side_takes() {
+    async fn input_is_read_only_as_fast_as_the_agent_accepts_it() {
         let taken = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let count = std::sync::Arc::clone(&taken);
         let inputs = futures::stream::iter(0..200_u8).map(move |byte| {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_it_and_a_word_does_not() {
+    async fn an_idle_stream_ends_and_traffic_resets_the_timeout() {
         let (sender, _receiver) = mpsc::channel(4);
         let began = Instant::now();
         let minute = Duration::from_secs(60);

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_learns_of_a_change_finds_it_in_the_view() {
+    async fn a_change_is_in_the_view_when_subscribers_receive_it() {
         let (publisher, feed) = channel();
         let (_before, mut subscription) = feed.subscribe();
         publisher.publish(view(3), vec![changes(2), changes(3)]);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recording_finds_the_first_view_with_a_revision_and_then_retains_none() {
+    fn a_recording_finds_a_revision_and_releases_its_views() {
         let (publisher, feed) = channel();
         let (recording, other) = (feed.record(), feed.record());
         let views = [2, 4, 5].map(view);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_subscriber_is_told_that_it_missed_some() {
+    async fn a_slow_subscriber_gets_a_missed_event() {
         let (publisher, feed) = channel();
         let (_before, mut subscription) = feed.subscribe();
         let newest = u64::try_from(CHANGE_RING).unwrap() + 5;
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replaced_state_may_differ_in_anything() {
+    async fn replacing_the_state_sends_a_missed_event() {
         let (publisher, feed) = channel();
         let (_before, mut subscription) = feed.subscribe();
         publisher.replace(view(40));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_revision_is_waited_for() {
+    async fn wait_for_revision_returns_once_it_is_reached() {
         let (publisher, feed) = channel();
         let waited = async { feed.wait_for_revision(7).await.map(|view| view.revision()) };
         let published = async {

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_listed_is_served_and_a_star_stands_for_all() {
+    fn listed_regions_are_served_and_a_star_matches_all() {
         let named = |name: &str| Some(Chosen(Some(Region::new(name))));
         let (alone, listed) = (Regions::new("home", &[]), Regions::new("home", &["eu-west-1".to_owned()]));
         let any = Regions::new("home", &["*".to_owned()]);

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn another_task_runs_between_few_of_a_thousand_sessions() {
+    async fn other_tasks_run_while_a_thousand_sessions_take_turns() {
         let (turns, served) = (Turns::start(&Shutdown::new()), Arc::new(AtomicUsize::new(0)));
         let mut tasks = JoinSet::new();
         for _ in 0..1_000 {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sessions_that_do_not_take_their_turn_delay_nobody() {
+    async fn unused_turns_do_not_delay_other_sessions() {
         let turns = Turns::start(&Shutdown::new());
         let _blocked: Vec<Turn> = (0..100).map(|_| turns.request()).collect();
         drop(turns.request());

@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_beginning_of_an_id_stands_for_it_while_it_is_unique() {
+    fn a_unique_id_prefix_expands_to_the_full_id() {
         let known = [
             "arn:aws:ecs:r:0:task/default/aaaa1111aaaa1111aaaa1111aaaa1111".to_owned(),
             "arn:aws:ecs:r:0:task/default/aaaa2222aaaa2222aaaa2222aaaa2222".to_owned(),
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_found_is_named() {
+    fn the_error_names_the_missing_resource() {
         let missing = Missing {
             arn: Some("arn:aws:ecs:r:0:service/default/web".to_owned()),
             reason: Some("MISSING".to_owned()),

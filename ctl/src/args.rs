@@ -269,12 +269,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_tree_is_sound() {
+    fn the_command_tree_is_valid() {
         command().debug_assert();
     }
 
     #[test]
-    fn the_usual_ways_to_say_it_are_understood() {
+    fn common_command_lines_parse() {
         let lines = [
             "berth dev --controllers 3 --agents 3 --zones a,b,c --detach",
             "berth dev down",
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_usage_is_refused() {
+    fn invalid_usage_exits_with_code_2() {
         let lines = [
             "berth",
             "berth up web . --image web",

@@ -369,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_all_controllers_say_is_said_once() {
+    fn identical_controller_errors_are_reported_once() {
         let refusal = |address, reason: &str| (address, reason.to_owned());
         let same = [refusal("a:1", "connection refused"), refusal("b:1", "connection refused")];
         assert_eq!(told(&same), "a:1, b:1: connection refused");

@@ -146,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_merged_in_is_there_and_what_is_said_again_wins() {
+    fn yaml_merge_keys_apply_and_explicit_keys_win() {
         let yaml = "a: &a\n  team: shop\n  part: main\nb:\n  <<: *a\n  part: side\n";
         let expected = serde_json::json!({"team": "shop", "part": "side"});
         assert_eq!(parse_document(yaml).map(|document| document["b"].clone()), Ok(expected));
     }
 
     #[test]
-    fn text_is_read_however_it_was_saved() {
+    fn decodes_utf8_and_utf16_with_byte_order_marks() {
         let wide =
             |unit: fn(u16) -> [u8; 2]| "\u{feff}{é}".encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         for bytes in ["{é}".into(), "\u{feff}{é}".into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn says_where_a_document_is_broken() {
+    fn syntax_errors_describe_the_problem() {
         let problem = parse_document("{\"family\": }").expect_err("the JSON is invalid");
         assert!(problem.starts_with("not valid JSON") && problem.contains("line 1"), "{problem}");
         for commented in ["// web\n{}", "{\n  // web\n  \"family\": \"web\"}"] {

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_the_kind_off_a_name() {
+    fn strips_the_kind_prefix_from_a_name() {
         assert_eq!(without_kind("service/web", &["service", "svc"]), "web");
         assert_eq!(without_kind("svc/web", &["service", "svc"]), "web");
         assert_eq!(
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_beginning_of_an_id() {
+    fn recognises_id_prefixes() {
         assert!(is_id_prefix("0123456789ab"));
         assert!(!is_id_prefix("0123456789abcdef0123456789abcdef"));
         assert!(!is_id_prefix("web"));

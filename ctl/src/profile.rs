@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_reads_back_as_it_was_written_and_only_its_owner_can() {
+    fn the_config_file_round_trips_and_is_private() {
         use std::os::unix::fs::PermissionsExt as _;
         let home = tempfile::tempdir().expect("a temporary directory can be created");
         assert_eq!(Profiles::load(home.path()).expect("a missing file is not an error"), Profiles::default());
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn without_any_profile_the_remedy_is_dev_or_init() {
+    fn without_any_profile_the_hint_suggests_dev_or_init() {
         let failure = Profiles::default()
             .connection(&Overrides::default(), Path::new("/nowhere"))
             .expect_err("no profile is configured");

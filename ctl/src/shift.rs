@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_versions_are_told_with_their_share_and_their_errors() {
+    fn the_status_shows_each_revisions_share_and_error_rate() {
         let revision = |arn: &str, weight| ServiceRevisionSummary {
             arn: Some(arn.to_owned()),
             requested_production_traffic_weight: Some(weight),

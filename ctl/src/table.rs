@@ -300,7 +300,7 @@ ecs-svc/1  FAILED  ECS deployment circuit
     }
 
     #[test]
-    fn colours_appear_only_when_asked_for() {
+    fn colours_appear_only_when_enabled() {
         assert!(!services().render(Surface::default()).contains('\u{1b}'));
         let surface = Surface { color: true, ..Surface::default() };
         assert!(services().render(surface).contains('\u{1b}'));

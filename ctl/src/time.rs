@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_lengths_of_time() {
+    fn parses_durations() {
         let rows = [
             ("90", Some(90_000)),
             ("90s", Some(90_000)),

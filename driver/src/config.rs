@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_with_its_driver() {
+    fn a_configuration_error_names_its_driver() {
         let rows = [
             ("kind = 'exec'", "[kind]: expected a table"),
             ("[a]\nkind = 'aws'", "[a]: kind must be"),

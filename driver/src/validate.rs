@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shape_outside_the_limits_is_named() {
+    fn a_shape_outside_the_limits_is_rejected_with_a_reason() {
         let rows = [
             ("cpu", json!(0), "cpu must"),
             ("memMiB", json!(0), "memory must"),

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_text_is_refused_or_read() {
+    fn mutated_texts_are_parsed_or_rejected_without_a_panic() {
         let (mut read, mut all) = (0, 0);
         for (seed, whole) in (0..).zip(TEXTS) {
             assert!(super::text(whole) > 0, "{whole}");
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_entry_is_refused_or_read() {
+    fn corrupted_log_entries_are_decoded_or_rejected_without_a_panic() {
         let whole =
             Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
         let whole = whole.encode();

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_survives_its_text_and_keeps_its_place() {
+    fn a_position_round_trips_through_text_and_keeps_its_order() {
         let last = Position { timestamp_ms: 1_700_000_000_000, order: u64::MAX, origin: u64::MAX };
         let positions =
             [Position::default(), Position::at(5), Position { order: 7, origin: 9, ..Position::at(5) }, last];
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_retention_forgets_nothing() {
+    fn events_of_a_group_without_retention_never_expire() {
         let now = Timestamp::from_unix_ms(200_000_000);
         let group = LogGroup::new("g".into(), 1, now);
         assert_eq!(group.expired_before(now), None);

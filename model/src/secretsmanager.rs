@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_value_makes_the_current_one_the_previous() {
+    fn a_new_version_makes_the_current_version_the_previous() {
         let mut secret = secret();
         for id in ["1", "2", "3"] {
             secret.push(version(id, &[CURRENT]));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_back_to_the_previous_value_can_go_forth_again() {
+    fn the_current_label_can_move_to_the_previous_version_and_back() {
         let mut secret = secret();
         secret.push(version("1", &[CURRENT]));
         secret.push(version("2", &[CURRENT, "mine"]));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_at_a_stage_outlives_what_is_not() {
+    fn labelled_versions_outlive_unlabelled_versions() {
         let mut secret = secret();
         secret.push(version("kept", &["mine"]));
         for id in 0..2 * SECRET_VERSIONS {

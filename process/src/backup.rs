@@ -168,14 +168,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn backup_round_trips() {
         let backup = backup();
         let (header, state) = read(&backup).unwrap();
         assert_eq!((header.cluster_id.as_str(), header.revision, state), ("c", 7, &b"state\n"[..]));
     }
 
     #[test]
-    fn what_is_cut_short_or_changed_is_refused() {
+    fn truncated_or_modified_backup_is_rejected() {
         let backup = backup();
         for length in 0..backup.len() {
             assert!(read(&backup[..length]).is_err(), "cut at {length}");
@@ -188,14 +188,14 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_from_before_images_is_read() {
+    fn backup_from_before_image_support_is_readable() {
         let old = format!("BERTH BACKUP 1\n{{\"sha256\":\"{}\"}}\nstate", checksum(b"state"));
         let (header, state, blobs) = open(old.as_bytes()).unwrap();
         assert_eq!((header.includes_images, &state[..], blobs.verify()), (false, &b"state"[..], Ok(0)));
     }
 
     #[test]
-    fn blobs_are_read_as_written_and_no_cut_or_change_goes_unnoticed() {
+    fn blobs_round_trip_and_truncation_or_corruption_is_detected() {
         for seed in 0..300 {
             let entropy = Entropy::seeded(seed);
             let below = |bound: usize| usize::try_from(entropy.below(bound as u64)).unwrap();

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manual_clock_moves_only_when_told() {
+    fn manual_clock_moves_only_when_advanced() {
         let (clock, hand) = Clock::manual(1_000);
         let copy = clock.clone();
         assert_eq!(clock.unix_ms(), 1_000);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_gives_one_stream() {
+    fn same_seed_gives_the_same_numbers() {
         let draw = |entropy: Entropy| (entropy.u64(), entropy.u128(), entropy.below(1_000));
         assert_eq!(draw(Entropy::seeded(7)), draw(Entropy::seeded(7)));
         assert_ne!(draw(Entropy::seeded(7)), draw(Entropy::seeded(8)));

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_what_the_system_allows() {
+    fn soft_limit_is_raised_to_the_hard_limit() {
         open_as_many_as_allowed();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, limit.maximum);

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readiness_follows_what_is_said_and_health_does_not() {
+    async fn readyz_follows_set_ready_and_healthz_does_not() {
         let (shutdown, readiness) = (Shutdown::new(), Readiness::new());
         let address = start(&shutdown, &readiness);
         let response = get(address, "/readyz").await;
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_connection_does_not_hold_up_the_end() {
+    async fn an_idle_connection_does_not_delay_shutdown() {
         let shutdown = Shutdown::new();
         let address = start(&shutdown, &Readiness::new());
         let mut idle = TcpStream::connect(address).await.unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_tells_its_watchers_of_changes_only() {
+    fn readiness_notifies_watchers_only_of_changes() {
         let readiness = Readiness::new();
         let mut watch = readiness.watch();
         readiness.set_ready(false, "starting");

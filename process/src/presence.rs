@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_is_known_as_long_as_it_is_there() {
+    fn a_proxy_is_detected_only_while_it_holds_its_socket() {
         let is_there = || is_there("presence-test", None);
         assert!(!is_there());
         let sign = sign("presence-test", None);

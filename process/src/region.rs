@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regions_are_labels_of_host_names() {
+    fn region_names_must_be_dns_labels() {
         for good in ["us-east-1", "us-gov-west-1", "home", "dc2", "7"] {
             assert!(is_well_formed(good), "{good}");
         }

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_filter_is_refused_with_its_text() {
+    fn an_invalid_log_filter_is_rejected_and_quoted() {
         let error = init(&config("info,berth=loud", None)).unwrap_err();
         assert_eq!(error.to_string(), r#"log filter "info,berth=loud" is not valid"#);
     }
@@ -236,7 +236,7 @@ mod tests {
     /// Needs a multi-threaded runtime, because the exporter's own thread blocks on I/O that the runtime's threads
     /// perform.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn spans_are_sent_to_the_collector_at_the_latest_when_the_guard_drops() {
+    async fn dropping_the_guard_flushes_spans_to_the_collector() {
         let (seen, mut calls) = mpsc::unbounded_channel();
         let collector = axum::Router::new().fallback(async move |request: axum::extract::Request| {
             seen.send(request.uri().path().to_owned()).expect("the test holds the receiver");

@@ -253,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_cannot_be_in_a_certificate_is_named() {
+    fn the_error_quotes_an_invalid_certificate_name() {
         let authority = Authority::generate("berth test").unwrap();
         let error = authority.issue(&["höst".to_owned()]).unwrap_err();
         assert_eq!(error.to_string(), "cannot issue a certificate for höst");
     }
 
     #[test]
-    fn text_that_is_no_certificate_is_refused() {
+    fn invalid_pem_is_rejected() {
         for text in ["", "hello", "-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----"] {
             let error = client_config(text).unwrap_err();
             assert_eq!(error.to_string(), "the cluster's authority is not valid PEM", "{text:?}");
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn printing_shows_no_key() {
+    fn debug_output_contains_no_private_key() {
         let authority = Authority::generate("berth test").unwrap();
         let certificate = authority.issue(&[]).unwrap();
         assert!(!format!("{authority:?} {certificate:?}").contains("PRIVATE"));

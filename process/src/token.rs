@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_tokens_have_one_id() {
+    fn token_ids_are_unique() {
         let id = |token: String| verify(&token, "secret", NOW).unwrap().id;
         assert_ne!(id(token()), id(token()));
     }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_without_a_signature_is_refused() {
+    fn a_token_without_a_signature_is_rejected() {
         let token = token();
         let parts: Vec<_> = token.split('.').collect();
         let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none","typ":"JWT"}"#);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_malformed() {
+    fn arbitrary_text_is_a_malformed_token() {
         for text in ["", "a.b", "a.b.c", "...."] {
             assert_eq!(access_key_id(text), Err(Error::Malformed), "{text:?}");
             assert_eq!(verify(text, "secret", NOW), Err(Error::Malformed), "{text:?}");

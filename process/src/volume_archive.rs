@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_archive_verifies_and_no_truncated_or_changed_one_does() {
+    fn intact_archives_verify_and_truncated_or_changed_ones_do_not() {
         let mut random = StdRng::seed_from_u64(1);
         for length in (0..200).map(|step| step * 13 + 1).chain([BUFFER_BYTES - 1, 2 * BUFFER_BYTES + 7]) {
             let mut content = vec![0_u8; length];

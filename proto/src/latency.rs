@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_duration_is_in_the_bucket_that_begins_before_it() {
+    fn durations_fall_into_the_bucket_with_matching_bounds() {
         for bucket in 0..BUCKETS {
             assert_eq!(super::bucket(begin(bucket)), bucket);
             let last = begin(bucket + 1) - 1;

@@ -4,7 +4,7 @@
 use berth_proto::{agent, ecs, secretsmanager, ssm};
 
 #[test]
-fn a_secret_is_in_no_message_that_is_printed() {
+fn debug_output_omits_secrets() {
     let value = Some("s3cret".to_owned());
     let parameter = ssm::v1::Parameter {
         name: Some("/db".to_owned()),
@@ -25,7 +25,7 @@ fn a_secret_is_in_no_message_that_is_printed() {
 }
 
 #[test]
-fn values_of_enums_are_printed_by_name_and_unknown_ones_by_number() {
+fn enum_values_print_by_name_and_unknown_values_by_number() {
     let definition = ecs::v1::TaskDefinition {
         network_mode: Some(ecs::v1::NetworkMode::Bridge.into()),
         compatibilities: vec![ecs::v1::Compatibility::Fargate.into(), 999],

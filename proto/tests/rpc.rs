@@ -58,7 +58,7 @@ async fn calls_carry_messages_metadata_and_errors() {
 }
 
 #[tokio::test]
-async fn longer_messages_than_allowed_are_refused_on_both_sides() {
+async fn oversized_messages_are_rejected_by_server_and_client() {
     let mut client = ProxiesClient::new(ProxiesServer::new(Echo).max_decoding_message_size(64));
     client.keep_access_log(lines("short")).await.expect("a short request is accepted");
     let refused = client
@@ -75,7 +75,7 @@ async fn longer_messages_than_allowed_are_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn what_a_server_does_not_have_is_unimplemented_and_what_is_no_message_an_error() {
+async fn unknown_methods_are_unimplemented_and_malformed_requests_fail() {
     use tonic::codegen::http::uri::PathAndQuery;
     let ask = async |path: &'static str| {
         let mut grpc = tonic::client::Grpc::new(ProxiesServer::new(Echo));

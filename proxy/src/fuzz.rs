@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_read_as_its_signs_say() {
+    fn wildcard_patterns_agree_with_the_reference_matcher() {
         let entropy = Entropy::seeded(3);
         let text = |signs: &[u8]| -> String {
             let length = entropy.below(6);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_request_streams_keep_their_properties() {
+    fn random_paths_and_request_streams_satisfy_the_invariants() {
         let entropy = Entropy::seeded(4);
         let text = |parts: &[&str]| -> String {
             (0..entropy.below(12)).map(|_| parts[entropy.below(parts.len() as u64) as usize]).collect()

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_counts_under_the_next_bound() {
+    fn a_duration_is_counted_in_the_next_higher_bucket() {
         for (micros, bound) in [(0, 0.000_256), (1_023, 0.001_024), (1_025, 0.002_048), (u64::MAX, f64::MAX)]
         {
             let mut fine = [0; latency::BUCKETS];

@@ -201,7 +201,7 @@ const GET: &str = "GET /a HTTP/1.1\r\nHost: shop\r\n\r\n";
 const POST: &str = "POST /a HTTP/1.1\r\nHost: shop\r\nContent-Length: 4\r\n\r\nbuy!";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_take_turns_and_tell_where_they_came_from() {
+async fn requests_are_balanced_and_carry_forwarded_headers() {
     let one = Server::start(|request| ok(&request.to_lowercase()));
     let other = Server::start(|_| ok("other"));
     let (_traffic, port, shutdown) = start(&[&one, &other]).await;
@@ -216,7 +216,7 @@ async fn requests_take_turns_and_tell_where_they_came_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_its_target_closed_costs_no_request() {
+async fn a_pooled_connection_closed_by_the_target_fails_no_request() {
     // The server closes each connection without announcing it, like a target that restarts.
     let server = Server::start(|_| ok("once").map(|(answer, _)| (answer, false)));
     // Health checks are off, because their connections would also count as closed.
@@ -232,7 +232,7 @@ async fn a_connection_that_its_target_closed_costs_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_have_been_done_is_not_done_again() {
+async fn a_post_that_may_have_been_processed_is_not_retried() {
     let server = Server::start(|_| None);
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let answers = ask(port, &[POST]).await;
@@ -242,7 +242,7 @@ async fn what_may_have_been_done_is_not_done_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_question_is_asked_of_another_target_when_the_first_is_lost_over_it() {
+async fn a_get_is_retried_on_another_target_when_the_first_drops_it() {
     let (lost, also, well) =
         (Server::start(|_| None), Server::start(|_| None), Server::start(|_| ok("well")));
     let (traffic, port, shutdown) = start(&[&lost, &well]).await;
@@ -256,7 +256,7 @@ async fn a_question_is_asked_of_another_target_when_the_first_is_lost_over_it() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_leaves_ends_what_it_began() {
+async fn a_draining_target_finishes_its_requests() {
     let slow = Server::start(|_| {
         std::thread::park_timeout(Duration::from_millis(500));
         ok("slow")
@@ -284,7 +284,7 @@ async fn a_target_that_leaves_ends_what_it_began() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_has_only_just_come_is_answered_although_the_proxy_ends() {
+async fn a_newly_connected_client_is_served_during_shutdown() {
     let server = Server::start(|_| ok("welcome"));
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");
@@ -304,7 +304,7 @@ async fn a_client_that_has_only_just_come_is_answered_although_the_proxy_ends() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_connection_outlives_tables() {
+async fn an_upgraded_connection_survives_table_changes() {
     let server = Server::start(|request| {
         let is_upgrade = request.contains("websocket");
         is_upgrade.then(|| {
@@ -338,7 +338,7 @@ async fn an_upgraded_connection_outlives_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_that_comes_before_the_upload_is_whole_is_heard() {
+async fn a_response_sent_before_the_upload_ends_reaches_the_client() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let address = listener.local_addr().expect("the listener is bound");
     let server = Server { address, requests: Arc::default(), closed: Arc::default() };
@@ -371,7 +371,7 @@ async fn an_answer_that_comes_before_the_upload_is_whole_is_heard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_says_nothing_is_given_up_after_the_idle_timeout() {
+async fn an_unresponsive_target_gives_504_after_the_idle_timeout() {
     let server = Server::start(|_| {
         std::thread::park_timeout(PATIENCE);
         None

@@ -27,7 +27,7 @@ pub(crate) fn operations() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_operation_has_a_golden_reply_and_a_golden_refusal() {
+fn every_operation_has_a_golden_response_and_a_golden_error() {
     let operations = operations();
     assert!(operations.len() > 80, "the schema was not read: {operations:?}");
     let (replies, refusals) = (golden(".json"), golden(".refused.json"));

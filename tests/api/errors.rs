@@ -28,7 +28,7 @@ async fn every_error_of_the_model_is_provoked_or_known_not_to_happen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_without_a_majority_answers_nothing() {
+async fn a_controller_without_a_quorum_fails_every_request() {
     let Some(python) = require_aws_clients() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(0).simulated().start().await;
     fleet.allow_disturbance();

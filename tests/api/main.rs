@@ -69,17 +69,17 @@ async fn run_with_containers(program: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boto3_leads_a_service_through_its_life() {
+async fn boto3_manages_the_lifecycle_of_a_service() {
     run("life.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boto3_leads_a_service_of_real_containers_through_its_life() {
+async fn boto3_manages_the_lifecycle_of_a_service_with_real_containers() {
     run_with_containers("life.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boto3_keeps_secrets_that_only_containers_see() {
+async fn boto3_stores_secrets_that_only_containers_see() {
     let Some(python) = require_aws_clients() else { return };
     if !require_docker() {
         return;
@@ -101,7 +101,7 @@ async fn boto3_keeps_secrets_that_only_containers_see() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_as_people_write_them_run_and_stop() {
+async fn real_world_task_definitions_run_and_stop() {
     let Some(python) = require_aws_clients() else { return };
     if !require_hosts() || !require_shell_image() {
         return;
@@ -132,7 +132,7 @@ async fn a_vpc_and_its_resources_are_created_changed_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_of_fargate_is_led_over_three_hosts_by_the_aws_cli_alone() {
+async fn the_aws_cli_alone_manages_a_fargate_service_on_three_hosts() {
     let Some(python) = require_aws_clients() else { return };
     if !require_hosts() || !require_shell_image() {
         return;
@@ -143,7 +143,7 @@ async fn a_service_of_fargate_is_led_over_three_hosts_by_the_aws_cli_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_are_kept_and_assumed_and_a_registry_let_into() {
+async fn roles_are_stored_and_assumed_and_registry_login_works() {
     let Some(python) = require_aws_clients() else { return };
     let registry = "--registry https://registry.example.org --registry-secret registry";
     let fleet = Fleet::builder().controllers(1).agents(0).controller_flag(registry).start().await;
@@ -152,7 +152,7 @@ async fn roles_are_kept_and_assumed_and_a_registry_let_into() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_balancers_are_made_before_their_service_and_outlive_it() {
+async fn load_balancers_are_created_before_their_service_and_outlive_it() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(2).simulated().start().await;
     Clients::new(&python, &fleet).run("balancers.py").await;
@@ -160,7 +160,7 @@ async fn load_balancers_are_made_before_their_service_and_outlive_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_made_before_their_service_and_go_right_after_it() {
+async fn names_are_created_before_their_service_and_deleted_right_after_it() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(2).simulated().start().await;
     Clients::new(&python, &fleet).run("names.py").await;
@@ -168,7 +168,7 @@ async fn names_are_made_before_their_service_and_go_right_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn codedeploy_and_aws_ecs_deploy_bring_a_new_version() {
+async fn codedeploy_and_aws_ecs_deploy_roll_out_a_new_version() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
     Clients::new(&python, &fleet).run("codedeploy.py").await;
@@ -176,7 +176,7 @@ async fn codedeploy_and_aws_ecs_deploy_bring_a_new_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_that_scales_a_service_is_kept_as_it_was_made_and_does_so() {
+async fn scaling_resources_read_back_unchanged_and_scale_a_service() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
     Clients::new(&python, &fleet).run("autoscaling.py").await;
@@ -187,7 +187,7 @@ async fn all_that_scales_a_service_is_kept_as_it_was_made_and_does_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_go_where_rules_say_and_clients_come_back() {
+async fn requests_follow_listener_rules_and_clients_are_sticky() {
     let (Some(python), Some(h2spec)) = (require_aws_clients(), require_go_program("h2spec")) else { return };
     let authority = tls::Authority::generate("shop").expect("the CA is generated");
     let names = ["shop.example", "127.0.0.1"].map(str::to_owned);
@@ -219,7 +219,7 @@ fn free() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_issued_to_whom_a_host_belongs() {
+async fn acme_certificates_are_issued_to_the_owner_of_a_host_name() {
     let (Some(python), Some(pebble)) = (require_aws_clients(), require_go_program("pebble")) else { return };
     let (directory, http, names) = (free(), free(), free());
     let authority = tls::Authority::generate("acme").expect("the CA is generated");
@@ -270,7 +270,7 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_are_kept_and_read_as_clients_of_cloudwatch_do() {
+async fn logs_are_stored_and_read_by_cloudwatch_clients() {
     run_with_containers("logs.py").await;
 }
 
@@ -284,12 +284,12 @@ async fn boto3_acts_for_a_task_in_its_own_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_signed_right_reaches_no_handler() {
+async fn badly_signed_requests_reach_no_handler() {
     run("signatures.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_tls_clients_trust_the_deployments_own_ca() {
+async fn over_tls_clients_trust_the_installations_own_ca() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(0).controller_flag("--aws-tls").start().await;
     Clients::over_tls(&python, &fleet).run("tls.py").await;
@@ -297,12 +297,12 @@ async fn over_tls_clients_trust_the_deployments_own_ca() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_aws_cli_does_what_its_manual_says() {
+async fn the_aws_cli_behaves_as_documented() {
     run("cli.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_tools_rely_on_without_saying_so_holds() {
+async fn implicit_aws_behaviour_that_tools_rely_on_holds() {
     run("fidelity.py").await;
 }
 
@@ -312,7 +312,7 @@ async fn definitions_that_people_deploy_to_ecs_survive_a_round_trip() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_aws_shows_of_its_replies_is_in_ours() {
+async fn responses_contain_the_fields_of_the_aws_examples() {
     run("examples.py").await;
 }
 
@@ -327,11 +327,11 @@ async fn boto3_deploys_and_rolls_back_a_managed_daemon() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_come_in_pages_and_whole() {
+async fn paginated_lists_are_complete() {
     run("pages.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_operation_answers_as_its_golden_file_says() {
+async fn every_operation_responds_as_in_its_golden_file() {
     run("operations.py").await;
 }

@@ -49,7 +49,7 @@ async fn steady(ecs: &Client, count: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sdk_for_rust_leads_a_service_through_its_life() {
+async fn the_rust_sdk_manages_the_lifecycle_of_a_service() {
     let fleet = super::fleet().await;
     let ecs = client(&fleet);
     let tag = Tag::builder().key("team").value("a").build();
@@ -98,7 +98,7 @@ async fn the_sdk_for_rust_leads_a_service_through_its_life() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sdk_for_rust_runs_a_task_to_its_end() {
+async fn the_rust_sdk_runs_and_stops_tasks() {
     let fleet = super::fleet().await;
     let ecs = client(&fleet);
     register(&ecs, "job").await;
@@ -148,7 +148,7 @@ async fn the_sdk_for_rust_runs_a_task_to_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sdk_for_rust_follows_pages_to_the_end() {
+async fn the_rust_sdk_reads_all_pages() {
     let fleet = super::fleet().await;
     let ecs = client(&fleet);
     let mut registered = Vec::new();
@@ -167,7 +167,7 @@ async fn the_sdk_for_rust_follows_pages_to_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sdk_for_rust_tells_one_error_from_another() {
+async fn the_rust_sdk_distinguishes_error_types() {
     let fleet = super::fleet().await;
     let ecs = client(&fleet);
     let nowhere = ecs.list_services().cluster("nowhere").send().await.unwrap_err();

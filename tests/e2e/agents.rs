@@ -33,7 +33,7 @@ async fn an_agent_killed_and_restarted_finds_its_containers_untouched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_ends_in_order_gets_nothing_new_and_loses_nothing() {
+async fn a_gracefully_stopped_agent_gets_no_new_tasks_and_loses_none() {
     if !require_docker() {
         return;
     }

@@ -10,7 +10,7 @@ use berth_tests::harness::{require_docker, require_hosts};
 use super::{SOON, deploy};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn run_ends_with_the_exit_code_of_its_task() {
+async fn run_exits_with_the_exit_code_of_its_task() {
     if !require_docker() {
         return;
     }
@@ -46,7 +46,7 @@ async fn logs_show_what_a_task_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ps_lists_what_runs() {
+async fn ps_lists_running_tasks() {
     if !require_docker() {
         return;
     }
@@ -58,7 +58,7 @@ async fn ps_lists_what_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compose_file_comes_up_with_one_command_and_changes_with_the_same() {
+async fn apply_deploys_and_updates_a_compose_file() {
     if !require_hosts() {
         return;
     }

@@ -81,7 +81,7 @@ async fn controllers_join_and_leave_while_tasks_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controllers_that_were_all_down_start_one_by_one_and_know_everything() {
+async fn controllers_restart_one_by_one_after_a_full_outage_and_lose_nothing() {
     if !require_docker() {
         return;
     }

@@ -85,7 +85,7 @@ fn definition() -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_meet_in_a_definition_all_hold_inside() {
+async fn combined_task_definition_settings_all_take_effect() {
     if !require_hosts() || !require_shell_image() {
         return;
     }

@@ -46,7 +46,7 @@ async fn a_rolling_update_never_has_fewer_healthy_tasks_than_the_minimum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_start_counts_only_once_it_answers() {
+async fn a_slow_starting_task_counts_only_once_it_responds() {
     if !require_docker() {
         return;
     }

@@ -41,7 +41,7 @@ impl SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_ends_nobody_and_all_goes_on_once_it_has_room() {
+async fn a_full_disk_crashes_nothing_and_work_resumes_once_space_is_free() {
     if !require_hosts() {
         return;
     }

@@ -97,7 +97,7 @@ async fn exec_passes_input_output_and_exit_code_through_any_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_is_one_on_both_sides_and_is_left_as_it_was() {
+async fn exec_provides_a_terminal_and_restores_the_local_one() {
     if !require_docker() {
         return;
     }
@@ -142,7 +142,7 @@ async fn keep_sessions(fleet: &Fleet, logging: ecs::ExecuteCommandLogging, group
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_sessions_print_is_kept_where_the_cluster_says() {
+async fn session_output_is_logged_as_the_cluster_configures() {
     if !require_docker() {
         return;
     }
@@ -228,7 +228,7 @@ async fn at_a_terminal(way: &str, program: &std::process::Command) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_aws_cli_gets_in_with_its_own_plugin() {
+async fn the_aws_cli_executes_commands_with_its_own_plugin() {
     if !require_docker() {
         return;
     }
@@ -387,7 +387,7 @@ async fn a_command_ends_with_its_caller_and_a_caller_with_its_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_outlives_a_change_of_controllers_and_ends_with_the_one_it_goes_through() {
+async fn a_session_and_its_command_end_when_their_controller_dies() {
     if !require_docker() {
         return;
     }
@@ -417,7 +417,7 @@ async fn a_session_outlives_a_change_of_controllers_and_ends_with_the_one_it_goe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_go_in_and_come_out_as_they_are() {
+async fn files_are_copied_in_and_out_unchanged() {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
     if !require_docker() {
         return;
@@ -465,7 +465,7 @@ async fn files_go_in_and_come_out_as_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ports_of_a_task_are_reached_from_afar() {
+async fn port_forwarding_reaches_the_ports_of_a_task() {
     if !require_docker() {
         return;
     }

@@ -73,7 +73,7 @@ async fn two_tasks(fleet: &Fleet) -> [(ecs::Task, String); 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_cuts_itself_off_from_a_port_until_it_says_otherwise() {
+async fn a_task_blackholes_a_port_until_it_stops_the_fault() {
     if !require_hosts() {
         return;
     }
@@ -119,7 +119,7 @@ async fn a_task_cuts_itself_off_from_a_port_until_it_says_otherwise() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fault_in_the_network_of_a_host_neither_cuts_off_its_agent_nor_outlives_its_task() {
+async fn a_host_network_fault_spares_the_agent_and_ends_with_its_task() {
     if !require_hosts() {
         return;
     }
@@ -156,7 +156,7 @@ async fn a_fault_in_the_network_of_a_host_neither_cuts_off_its_agent_nor_outlive
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn packets_are_late_or_lost_on_the_way_to_whom_a_task_names() {
+async fn latency_and_loss_affect_only_the_addresses_that_a_task_names() {
     if !require_netem() {
         return;
     }

@@ -104,7 +104,7 @@ async fn a_secret_whose_name_is_a_path_is_a_file_in_memory_and_nowhere_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_router_of_a_task_gets_the_logs_of_the_others_with_all_that_it_needs_to_send_them() {
+async fn the_log_router_gets_the_logs_its_configuration_and_its_secrets() {
     if !require_docker() || !require_shell_image() {
         return;
     }

@@ -10,7 +10,7 @@ use super::formats::Format;
 const FORMAT: Format = Format("format-1");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_stored_opens_whole() {
+async fn stored_data_opens() {
     let fleet =
         Fleet::builder().controllers(1).agents(0).stored_in(&FORMAT.file("stored.tar.gz")).start().await;
     FORMAT.check_cli_output(&fleet).await;
@@ -19,11 +19,11 @@ async fn what_was_stored_opens_whole() {
 }
 
 #[test]
-fn what_could_be_typed_can_be_typed() {
+fn flags_still_exist() {
     FORMAT.check_flags(&["berth-controller", "berth-agent"]);
 }
 
 #[test]
-fn what_could_be_sent_can_be_sent() {
+fn field_numbers_still_exist() {
     FORMAT.check_field_numbers();
 }

@@ -95,7 +95,7 @@ async fn nothing_starts(fleet: &Fleet, service: &str, tasks: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_url_is_asked_until_it_agrees() {
+async fn a_hook_url_is_called_until_it_reports_success() {
     if !require_docker() {
         return;
     }
@@ -124,7 +124,7 @@ async fn a_url_is_asked_until_it_agrees() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_deployment_goes_on_or_back_as_it_is_told() {
+async fn a_paused_deployment_continues_or_rolls_back_on_request() {
     if !require_docker() {
         return;
     }

@@ -21,7 +21,7 @@ async fn is_stable(fleet: &Fleet) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_host_is_replaced_and_stops_what_is_superfluous_when_it_is_back() {
+async fn a_lost_hosts_tasks_are_replaced_and_the_surplus_stops_when_it_returns() {
     if !require_hosts() {
         return;
     }
@@ -100,7 +100,7 @@ async fn a_power_cut_costs_only_the_tasks_of_its_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_engine_that_goes_away_and_comes_back_costs_no_task_elsewhere() {
+async fn a_container_runtime_restart_affects_no_task_on_other_hosts() {
     if !require_hosts() {
         return;
     }

@@ -71,7 +71,7 @@ async fn a_tag_that_moves_changes_nothing_until_the_next_deployment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deployment_fetches_its_image_before_its_tasks_have_a_place() {
+async fn a_deployment_prefetches_its_image_before_its_tasks_are_placed() {
     let Some(program) = require_registry().filter(|_| require_docker()) else { return };
     let registry = Registry::start(&program).await.unwrap();
     registry.push(&Engine::local(), "berth-app:1", "app:live").unwrap();
@@ -135,7 +135,7 @@ fn push_new(registry: &Registry, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_tag_meant_before_leaves_the_host_once_nothing_runs_it() {
+async fn a_tags_old_image_is_removed_once_no_task_uses_it() {
     let Some(program) = require_registry().filter(|_| require_docker()) else { return };
     let registry = Registry::start(&program).await.unwrap();
     let often = "--container-cleanup-wait 1s --image-cleanup-interval 1s --image-minimum-age 1s";

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stream_of_a_log_is_told_and_not_only_how_its_name_begins() {
+    fn log_options_contain_the_stream_name_instead_of_its_prefix() {
         let told = |driver: ecs::LogDriver, prefix: &str| {
             let options = [("awslogs-group", "/ecs/web"), ("awslogs-stream-prefix", prefix)];
             let options = options.into_iter().filter(|(_, value)| !value.is_empty());

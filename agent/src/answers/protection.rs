@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_read_in_any_case_and_others_are_refused() {
+    fn field_names_are_case_insensitive_and_unknown_ones_are_rejected() {
         for body in [
             r#"{"ProtectionEnabled": true, "ExpiresInMinutes": 5}"#,
             r#"{"protectionEnabled": true, "EXPIRESINMINUTES": 5}"#,

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn rates_are_of_the_time_between_two_samples() {
+    async fn rates_cover_the_time_between_two_samples() {
         let stats = |bytes: u64, cpu: u64| {
             json!({
                 "read": format!("t{cpu}"),

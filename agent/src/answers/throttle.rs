@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_that_asks_too_often_is_the_only_one_to_wait() {
+    async fn throttling_one_container_does_not_affect_others() {
         let throttle = Throttle::default();
         assert_eq!((0..100).filter(|_| throttle.admits("a")).count(), 60);
         assert!(throttle.admits("b"));

@@ -133,7 +133,7 @@ async fn pass(time: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_container_is_kept_for_the_wait_and_then_removed() {
+async fn a_stopped_container_is_removed_after_the_cleanup_wait() {
     let mut host = host(Options::default()).await;
     host.run(1, "sim/exit:0").await;
     host.cleanup.look().await.unwrap();
@@ -168,7 +168,7 @@ async fn a_clock_that_is_set_back_does_not_prolong_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_runs_is_never_removed() {
+async fn a_running_container_is_never_removed() {
     let mut host = host(Options { container_wait: Duration::from_secs(1), ..Options::default() }).await;
     host.run(1, "nginx").await;
     pass(Duration::from_secs(1_000_000)).await;
@@ -184,7 +184,7 @@ async fn make_volume(sim: &Sim, task: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn volumes_go_with_their_tasks_but_not_those_of_one_that_comes_meanwhile() {
+async fn cleanup_removes_volumes_of_ended_tasks_but_not_of_starting_ones() {
     let busy = sim::Options { list_latency: Duration::from_secs(5), ..sim::Options::default() };
     let Host { sim, mut cleanup, _shutdown, .. } = host_with(Options::default(), busy).await;
     make_volume(&sim, "over").await;
@@ -199,7 +199,7 @@ async fn volumes_go_with_their_tasks_but_not_those_of_one_that_comes_meanwhile()
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_images_that_this_agent_brought_are_removed_and_the_oldest_first() {
+async fn only_images_that_this_agent_pulled_are_removed_oldest_first() {
     let mut host = host(Options { images_per_cycle: 1, ..Options::default() }).await;
     // Simulated images are always present on the host, so none counts as pulled by the agent.
     host.images.ensure("theirs", None).await.unwrap();
@@ -214,7 +214,7 @@ async fn only_images_that_this_agent_brought_are_removed_and_the_oldest_first() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_image_of_a_container_that_waits_for_another_is_there_when_its_time_comes() {
+async fn the_image_of_a_container_waiting_on_a_dependency_is_not_removed() {
     let mut host = host(Options::default()).await;
     let mut migrate = container("migrate", "sim/exit-after:9000s");
     migrate.essential = Some(false);

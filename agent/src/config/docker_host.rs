@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_configured_wins_over_the_variable_of_docker() {
+    fn the_configured_address_overrides_docker_host() {
         let environment = [("DOCKER_HOST", "unix:///run/user/1000/docker.sock")];
         assert_eq!(resolved("unix:///other.sock", &environment).unwrap(), "unix:///other.sock");
         assert_eq!(resolved("", &environment).unwrap(), "unix:///run/user/1000/docker.sock");
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_read_as_docker_reads_it() {
+    fn addresses_are_parsed_as_docker_parses_them() {
         for (written, meant) in [
             ("10.0.0.1", "tcp://10.0.0.1:2375"),
             ("tcp://10.0.0.1:1234/", "tcp://10.0.0.1:1234"),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_reached_is_refused_by_its_name() {
+    fn an_unsupported_address_is_rejected_with_the_name_of_its_setting() {
         let refused = resolved("", &[("DOCKER_HOST", "ssh://me@far")]).unwrap_err();
         assert!(refused.starts_with("DOCKER_HOST: ssh://me@far is neither"), "{refused}");
         let refused = resolved("tcp://a:port", &[]).unwrap_err();

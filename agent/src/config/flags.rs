@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_win_and_attributes_add_up() {
+    fn flags_override_the_file_and_attributes_are_merged() {
         let config = Config { cluster: "file".to_owned(), pull_concurrency: 9, ..Config::default() };
         let args =
             ["berth-agent", "--cluster", "flag", "--attribute", "disk=ssd", "--controllers", "a:1,b:2"];

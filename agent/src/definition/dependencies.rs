@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn links_and_shared_volumes_order_containers_too() {
+    fn links_and_volumes_from_create_dependencies() {
         let mut web = container("web");
         web.links = vec!["db:database".to_owned()];
         web.volumes_from =
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_timeout_of_zero_is_none() {
+    fn a_start_timeout_of_zero_means_no_timeout() {
         let rows = [(None, None), (Some(0), None), (Some(2), Some(2_000))];
         for (start_timeout, expected) in rows {
             let db = ecs::ContainerDefinition { start_timeout, ..container("db") };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_routed_waits_for_the_router_unless_that_waits_for_it() {
+    fn routed_containers_wait_for_the_log_router_unless_it_depends_on_them() {
         let mut web = container("web");
         web.log_configuration = Some(ecs::LogConfiguration {
             log_driver: Some(ecs::LogDriver::Awsfirelens.into()),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dependency_on_nobody_is_a_fault_and_not_a_panic() {
+    fn a_dependency_on_an_unknown_container_is_an_error_not_a_panic() {
         let mut web = container("web");
         web.links = vec!["nobody".to_owned()];
         let containers = [web];

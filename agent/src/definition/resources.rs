@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_task_has_as_a_whole_is_held_to_the_end() {
+    fn task_level_resources_are_held_until_the_last_container_stops() {
         let definition = definition(Some("1024"), vec![container("a", 100, 64, 0), container("b", 0, 32, 0)]);
         assert_eq!(definition.requirements(|at| at == 1).cpu_units, 1024);
         assert_eq!(definition.requirements(|_| false).cpu_units, 0);

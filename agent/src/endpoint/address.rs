@@ -171,7 +171,7 @@ mod tests {
 
     #[cfg(target_endian = "little")]
     #[test]
-    fn who_listens_is_seen() {
+    fn listening_ports_are_parsed_from_proc_net_tcp() {
         let table = |local: &str, state: &str| {
             format!(
                 "  sl  local_address rem_address   st\n   0: {local} 00000000:0000 {state} 00000000:00000000\n"
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_is_known_by_its_name() {
+    fn endpoint_interfaces_are_recognised_by_name() {
         assert!(is_ours("berth-01234567"));
         for others in ["berth-vx", "berth0123456789", "docker0", "berth-0123456", "br-0123456789ab"] {
             assert!(!is_ours(others), "{others}");

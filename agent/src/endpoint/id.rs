@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_read_back_and_a_changed_one_is_not() {
+    fn ids_round_trip_and_tampered_ids_are_rejected() {
         let (ids, others) = (Ids::new("a"), Ids::new("b"));
         let id = ids.of_container("0123", 2);
         assert_eq!(ids.container(&id), Some(("0123", 2)));

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_from_containers_and_from_the_host_itself_is_led_there() {
+    fn traffic_from_containers_and_from_the_host_is_redirected() {
         let expected = "\
 table ip berth-endpoint
 delete table ip berth-endpoint

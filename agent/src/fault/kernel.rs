@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_ours_is_seen() {
+    fn only_fault_tables_and_qdiscs_are_parsed() {
         let listing = "\
 table inet filter {
 	chain input {
@@ -108,7 +108,7 @@ qdisc fq_codel 0: dev eth2 root refcnt 2 limit 10240p
     }
 
     #[test]
-    fn every_way_to_the_world_counts() {
+    fn every_next_hop_of_the_default_route_is_found() {
         let one = "default via 10.0.0.1 dev eth0 proto dhcp metric 100 \n";
         assert_eq!(interfaces(one).collect::<Vec<_>>(), ["eth0"]);
         let several = "default proto static \n\tnexthop via 10.0.0.1 dev eth0 weight 1 \n\tnexthop dev wan0 weight 1 \n";

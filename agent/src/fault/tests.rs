@@ -47,7 +47,7 @@ async fn in_a_network<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 
 }
 
 #[tokio::test]
-async fn a_port_swallows_everything_but_what_is_spared_until_it_is_told_to_stop() {
+async fn a_blackhole_drops_all_but_exempt_traffic_until_it_is_stopped() {
     in_a_network(|| async {
         let (one, other) = (TcpListener::bind("0.0.0.0:0").unwrap(), TcpListener::bind("0.0.0.0:0").unwrap());
         let (port, open) = (one.local_addr().unwrap().port(), other.local_addr().unwrap().port());
@@ -76,7 +76,7 @@ async fn a_port_swallows_everything_but_what_is_spared_until_it_is_told_to_stop(
 }
 
 #[tokio::test]
-async fn a_task_that_is_gone_leaves_no_fault_and_others_keep_theirs() {
+async fn sweep_removes_a_stopped_tasks_faults_and_keeps_the_others() {
     in_a_network(|| async {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(SOON)).unwrap();
@@ -107,7 +107,7 @@ async fn a_task_that_is_gone_leaves_no_fault_and_others_keep_theirs() {
 }
 
 #[tokio::test]
-async fn half_a_fault_is_none() {
+async fn a_partly_applied_fault_is_rolled_back() {
     in_a_network(|| async {
         let fault = parse(
             "network-latency",
@@ -124,7 +124,7 @@ async fn half_a_fault_is_none() {
 }
 
 #[tokio::test]
-async fn packets_are_late_or_lost_where_the_host_said_that_it_can() {
+async fn latency_and_packet_loss_work_on_hosts_that_support_them() {
     if !rustix::process::geteuid().is_root() {
         return;
     }

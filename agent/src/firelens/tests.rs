@@ -35,7 +35,7 @@ fn about() -> About {
 }
 
 #[test]
-fn fluent_bit_is_told_where_logs_come_from_and_where_they_go() {
+fn the_fluent_bit_configuration_has_inputs_filters_and_outputs() {
     let options = [
         ("Name", "http"),
         ("Host", "logs.example"),
@@ -95,7 +95,7 @@ fn fluent_bit_is_told_where_logs_come_from_and_where_they_go() {
 }
 
 #[test]
-fn fluentd_is_told_the_same_in_its_own_words() {
+fn the_fluentd_configuration_has_sources_filters_and_outputs() {
     let options = [("@type", "http"), ("endpoint", "http://x"), ("include-pattern", "ERROR")];
     let router = router_of(ecs::FirelensConfigurationType::Fluentd, &[("enable-ecs-log-metadata", "false")]);
     let containers = [router, app(&options, &["token"])];
@@ -125,7 +125,7 @@ fn fluentd_is_told_the_same_in_its_own_words() {
 }
 
 #[test]
-fn a_value_cannot_begin_a_line_of_its_own() {
+fn an_option_value_cannot_inject_configuration_lines() {
     let router = router_of(ecs::FirelensConfigurationType::Fluentbit, &[]);
     let containers = [app(&[("Name", "stdout\n[OUTPUT]\n    Name exec")], &[]), router];
     let written = configuration(&containers, &about(), Reach::Inside).unwrap();
@@ -133,7 +133,7 @@ fn a_value_cannot_begin_a_line_of_its_own() {
 }
 
 #[test]
-fn docker_writes_into_the_socket_and_waits_for_nobody() {
+fn docker_logs_asynchronously_to_the_routers_socket() {
     let container = app(&[("Name", "http"), ("log-driver-buffer-limit", "2097152")], &[]);
     let options = driver_options("web", "t1", routed(&container).unwrap(), "/run/x/fluent.sock");
     assert_eq!(options["fluentd-address"], "unix:///run/x/fluent.sock");

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_the_driver_says_of_each_gpu() {
+    fn gpu_ids_are_read_from_the_driver_files() {
         let folder = tempfile::tempdir().unwrap();
         for (slot, id) in [("0000:01:00.0", "GPU-b"), ("0000:02:00.0", "GPU-a")] {
             let gpu = folder.path().join(slot);

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_the_disk_is_held_until_it_is_needed() {
+    fn opening_creates_the_reserve_file() {
         let dir = tempfile::tempdir().unwrap();
         let room = Room::open(dir.path());
         assert!(room.is_enough());

@@ -38,7 +38,7 @@ fn verdict(verdict: &Verdict) -> (wire::manifest_reply::Verdict, bool) {
 use wire::manifest_reply::Verdict::{Accepted, Gap, Refused};
 
 #[tokio::test]
-async fn older_and_contradicting_manifests_are_refused() {
+async fn older_and_conflicting_manifests_are_rejected() {
     let (ledger, _) = open(Shared::default()).await;
     assert_eq!(verdict(&ledger.accept(manifest(5, &["a", "b"])).await.unwrap()), (Accepted, true));
     assert_eq!(verdict(&ledger.accept(manifest(4, &[])).await.unwrap()), (Refused, false));
@@ -48,7 +48,7 @@ async fn older_and_contradicting_manifests_are_refused() {
 }
 
 #[tokio::test]
-async fn a_difference_is_followed_only_from_where_the_ledger_is() {
+async fn a_delta_is_accepted_only_from_the_ledgers_generation() {
     let (ledger, _) = open(Shared::default()).await;
     ledger.accept(manifest(5, &["a", "b"])).await.unwrap();
     assert_eq!(verdict(&ledger.accept_delta(delta(6, 7, &["c"], &[])).await.unwrap()), (Gap, false));
@@ -60,7 +60,7 @@ async fn a_difference_is_followed_only_from_where_the_ledger_is() {
 }
 
 #[tokio::test]
-async fn a_manifest_beyond_the_bound_is_refused() {
+async fn a_manifest_with_too_many_tasks_is_rejected() {
     let (ledger, _) = open(Shared::default()).await;
     let tasks = (0..=crate::limits::TASKS_PER_INSTANCE).map(|at| task(&at.to_string())).collect();
     let too_many = wire::Manifest { generation: 1, tasks };
@@ -68,7 +68,7 @@ async fn a_manifest_beyond_the_bound_is_refused() {
 }
 
 #[tokio::test]
-async fn everything_is_there_after_the_disk_is_opened_again() {
+async fn all_records_survive_reopening_the_store() {
     let dir = tempfile::tempdir().unwrap();
     let id =
         {
@@ -131,7 +131,7 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
 }
 
 #[test]
-fn a_ledger_that_another_process_is_about_to_let_go_of_is_waited_for() {
+fn opening_waits_for_another_process_to_release_the_lock() {
     let dir = tempfile::tempdir().unwrap();
     let held = super::disk::Disk::open(dir.path()).unwrap();
     let (sender, opened) = std::sync::mpsc::channel();

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_go_and_the_log_says_how_many() {
+    async fn drops_the_oldest_events_and_logs_their_number() {
         let budget = Arc::new(Budget::new(1 << 20));
         let buffer = buffer(Mode::NonBlocking, &budget);
         let mut dropped = 0;
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_spooled_buffer_makes_its_reader_wait_while_the_runtime_keeps_what_is_not_read() {
+    async fn a_spooled_buffer_blocks_while_the_runtime_retains_the_backlog() {
         let backlog = Backlog::default();
         let budget = Arc::new(Budget::new(1 << 20));
         let buffer = Buffer::new(Mode::Spooled, 2_000, budget, backlog.clone());
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_buffers_together_keep_within_one_bound() {
+    async fn buffers_share_one_total_limit() {
         let budget = Arc::new(Budget::new(7_000));
         let (one, other) = (buffer(Mode::NonBlocking, &budget), buffer(Mode::NonBlocking, &budget));
         let mut dropped = 0;
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_there_at_the_end_does_not_wait_for_more() {
+    async fn a_closed_buffer_returns_its_last_batch_without_delay() {
         let buffer = buffer(Mode::NonBlocking, &Arc::new(Budget::new(1 << 20)));
         buffer.push(event(1)).await;
         buffer.close();

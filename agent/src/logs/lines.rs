@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_a_line_are_joined_and_lines_of_both_sources_kept_apart() {
+    fn line_fragments_are_joined_separately_for_stdout_and_stderr() {
         let mut lines = Lines::new("c", None, false);
         let stderr = LogRecord { is_stderr: true, ..record(3_000_000, "wrong\n") };
         let records =
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_without_a_time_belong_to_the_event_before() {
+    fn lines_without_a_timestamp_join_the_previous_event() {
         let pattern = Regex::new(r"^\d+ ").unwrap();
         let text = ["1 first\n", "  at a\n", "  at b\n", "2 second\n"];
         let records = |from: usize| {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_one_moment_are_different_events_in_their_order() {
+    fn lines_with_the_same_timestamp_are_distinct_ordered_events() {
         let records = || vec![record(5, "a\n"), record(5, "b\n"), record(5, "a\n")];
         let first = events(&mut Lines::new("c", None, false), records());
         assert!(first.windows(2).all(|pair| pair[0].origin < pair[1].origin));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_is_several_events() {
+    fn an_overlong_line_is_split_into_several_events() {
         let long = "\u{e4}".repeat(LOG_EVENT_BYTES);
         let events = events(&mut Lines::new("c", None, false), vec![record(5, &long), record(6, "\n")]);
         assert!(events[0].message.len() > LOG_EVENT_BYTES - 4, "as much as fits");
@@ -250,7 +250,7 @@ mod tests {
 
     /// The runtime splits a line into fragments of 16 KiB.
     #[test]
-    fn a_long_line_in_pieces_is_full_events_and_one_rest() {
+    fn a_long_fragmented_line_becomes_full_events_and_a_remainder() {
         let piece = "x".repeat(16 << 10);
         let pieces = (0..40).map(|at| record(at, &piece)).chain([record(40, "end\n")]).collect();
         let events = events(&mut Lines::new("c", None, false), pieces);

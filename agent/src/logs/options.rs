@@ -147,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn the_stream_is_named_by_prefix_container_and_task_or_by_the_containers_id() {
+    fn the_stream_name_uses_the_prefix_or_else_the_container_id() {
         assert_eq!(options(&[("awslogs-stream-prefix", "ecs")]).stream, "ecs/web/t1");
         assert_eq!(options(&[]).stream, "d0c");
     }
 
     #[test]
-    fn without_a_mode_nothing_blocks_and_ten_mebibytes_may_wait() {
+    fn the_default_is_non_blocking_with_a_10_mib_buffer() {
         let plain = options(&[]);
         assert_eq!((plain.mode, plain.buffer_bytes), (Mode::NonBlocking, 10 << 20));
         let blocking = options(&[("mode", "blocking"), ("max-buffer-size", "25M")]);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_without_the_label_logs_elsewhere() {
+    fn a_container_without_the_log_label_has_no_options() {
         let labels = [(label::TASK, "t1"), (label::CONTAINER_NAME, "web")];
         assert!(Options::of_labels(&text(&labels), "d0c").is_none());
     }

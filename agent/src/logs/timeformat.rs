@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_finds_its_times_and_no_others() {
+    fn a_format_matches_only_its_own_timestamps() {
         let rows = [
             ("%Y-%m-%d %H:%M:%S", "2026-11-21 20:15:59 ERROR", true),
             ("%Y-%m-%d %H:%M:%S", "  at main.rs:7", false),

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_the_service_on_the_network_of_the_client() {
+    fn an_alias_resolves_to_the_service_on_the_clients_network() {
         let network = |project: &str, number: u8| wire::AliasNetwork {
             members: [1, 2].map(|task| (format!("100.64.{number}.{task}"), project.to_owned())).into(),
             services: vec![wire::AliasedService {

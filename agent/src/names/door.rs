@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_folder_with_a_long_path_has_a_door_as_well() {
+    async fn the_control_socket_works_in_a_directory_with_a_long_path() {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("a".repeat(100)).join("b".repeat(100));
         std::fs::create_dir_all(&deep).unwrap();

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_question_gets_an_answer_that_can_be_read_or_none() {
+    fn any_query_gets_a_valid_response_or_none() {
         let entropy = Entropy::seeded(7);
         let template = b"\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x01\x01b\x01a\x00\x00\x21\x00\x01\x00\x00\x29\x04\xd0\x00\x00\x00\x00\x00\x00";
         assert!(question(template, 1));

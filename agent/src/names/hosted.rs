@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_name_means_depends_on_the_vpc_of_the_client() {
+    fn resolution_depends_on_the_vpc_of_the_client() {
         // The third client uses the host's network.
         let rows = [
             ("db", Rtype::A, ["own", "forwarded", "own"]),

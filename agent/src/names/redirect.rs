@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_and_answers_change_their_port() {
+    fn the_rules_rewrite_the_port_of_queries_and_responses() {
         let script = script(51_680);
         assert!(is_whole(&script, 51_680), "as it is listed, too: {script}");
         assert!(!is_whole(&script, 40_000));

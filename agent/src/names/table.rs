@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_there_with_what_is_above_and_below_it() {
+    fn finds_a_name_its_parent_domains_and_its_instances() {
         let table = Table::new(&told(vec![name("api.v1.prod", &["t1", "t2"])]));
         let count = |name: &str| match table.find(name) {
             Known::Entry(entry) => Some(entry.instances.len()),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_updated_equals_one_that_is_built_anew() {
+    fn an_updated_table_equals_a_rebuilt_one() {
         let entropy = Entropy::seeded(44);
         let text = || format!("n{}.v{}.prod", entropy.below(3), entropy.below(3));
         let some = || {
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_takes_the_place_of_what_was_said_before() {
+    fn an_update_replaces_earlier_entries() {
         let mut all = told(vec![name("a.prod", &["1"]), name("b.prod", &["1"]), name("c.prod", &["1"])]);
         let zones = all.zones.clone();
         let news = wire::Names {

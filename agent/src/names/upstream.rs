@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_asks_itself() {
+    fn the_resolver_never_forwards_to_itself() {
         let text =
             b"search prod\nnameserver 169.254.170.2\nnameserver 10.0.0.2\nnameserver fd00::1 # second\n";
         assert_eq!(servers(text), ["10.0.0.2:53", "[fd00::1]:53"]);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_glibc_skips_is_skipped() {
+    fn invalid_lines_are_skipped_as_in_glibc() {
         let tails: [&[u8]; 6] =
             [b"\noptions retry:2", b" 10.0.0.3", b"\ndomain a b", b"\nnameserver x", b" # \xe9", b"\r\nfoo"];
         for tail in tails {

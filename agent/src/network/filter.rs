@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_keeps_off_its_host_reaches_its_endpoint_there() {
+    fn a_host_isolated_task_can_still_reach_the_task_endpoint() {
         let script = filter_of(Said { keeps_off_host: true, ..Said::default() }).script();
         let host = script.split("chain host").nth(1).unwrap();
         let rules: Vec<&str> = host.lines().skip(2).take(5).map(str::trim).collect();
@@ -377,19 +377,19 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_the_same_by_its_name() {
+    fn a_group_can_be_referenced_by_name_or_id() {
         assert_eq!(filter(&["web"]), filter(&["sg-1"]));
     }
 
     #[test]
-    fn a_group_that_nobody_made_restricts_nothing() {
+    fn an_unknown_group_restricts_nothing() {
         let script = filter(&["sg-none"]).script();
         assert!(!script.contains("vmap") && script.contains("spoofed"), "{script}");
         assert_eq!(filter(&["sg-none"]), filter(&[]));
     }
 
     #[test]
-    fn where_everything_is_encrypted_nothing_passes_in_the_clear() {
+    fn encryption_drops_cleartext_traffic_between_tasks() {
         let fleet = Fleet { encrypted: true, ..fleet() };
         let task = task("aaaaaaaaaaaaaaaa", "100.64.0.1");
         let script = Filter::new(&[task], &BTreeMap::new(), Some(&fleet), &Reserved::default()).script();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tasks_there_is_nothing() {
+    fn the_filter_is_empty_without_tasks() {
         let empty = Filter::new(&[], &BTreeMap::new(), Some(&fleet()), &Reserved::default());
         assert!(empty.is_empty());
     }

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_is_enough_only_where_there_are_no_policies() {
+    fn a_zone_suffices_only_if_firewalld_has_no_policies() {
         let zone = "chain filter_FORWARD_ZONES { } chain filter_FWD_berth { }";
         let others = format!("{zone} chain filter_FORWARD_POLICIES_pre {{ }}");
         assert!(!lacks_policy(zone));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_known_until_it_is_tried_again_and_that_is_soon() {
+    fn a_failure_is_cached_for_less_time_than_a_success() {
         let at = Instant::now();
         for (outcome, patience) in [(Ok(()), 600), (Err("it does not run".to_owned()), 60)] {
             let firewalld = Firewalld { told: Some((at, outcome.clone())) };

@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_between_hosts_is_no_larger_than_the_way_out_carries() {
+    fn the_mtu_follows_the_default_route_within_bounds() {
         let routes = "\
 Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT
 ens4\t00000000\t0100000A\t0003\t0\t0\t100\t00000000\t0\t0\t0

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_fits_and_is_known_again() {
+    fn a_link_name_fits_the_length_limit_and_is_recognised() {
         let name = name("0123456789abcdef0123456789abcdef");
         assert_eq!((name.as_str(), name.len()), ("berth0123456789", 15));
         assert!(is_ours(&name) && is_ours(OVERLAY) && is_ours(TUNNEL));

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_rests_before_it_is_given_again() {
+    fn a_released_address_is_reused_only_after_a_delay() {
         let block: Block = "10.0.0.0/29".parse().unwrap();
         let (mut pool, mut used, now) = (Pool::default(), BTreeSet::new(), Instant::now());
         let mut take = |used: &mut BTreeSet<_>, now| {

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn tunnels_are_read_as_they_were_set() {
+    fn tunnels_round_trip_through_the_dump_format() {
         assert_eq!(Tunnels::read(&dump(&tunnels())), Some(tunnels()));
         let wider = dump(&tunnels()).replacen("100.64.2.0/24", "100.64.2.0/24,10.0.1.5/32", 1);
         assert_eq!(
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_set_here_is_told_from_what_is() {
+    fn configurations_that_berth_never_sets_parse_as_none() {
         let text = dump(&tunnels());
         let changed = [
             ("(none)", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_names_each_end_with_its_addresses() {
+    fn the_script_lists_each_peer_with_its_allowed_ips() {
         let script = tunnels().script("secret\n");
         assert!(
             script.starts_with("[Interface]\nPrivateKey = secret\nListenPort = 7412\n[Peer]\n"),

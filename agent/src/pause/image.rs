@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_has_the_size_that_its_headers_tell() {
+    fn the_binary_has_the_size_stated_in_its_headers() {
         for (machine, instructions) in [(X86_64, x86_64()), (AARCH64, aarch64())] {
             let file = program(machine, &instructions);
             let long = |at: usize| u64::from_le_bytes(file[at..at + 8].try_into().unwrap());

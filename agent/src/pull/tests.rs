@@ -96,7 +96,7 @@ async fn send(endpoint: &Endpoint, request: &str, password: &str) -> String {
 }
 
 #[tokio::test]
-async fn it_serves_one_image_and_only_with_the_password() {
+async fn the_endpoint_serves_one_image_and_requires_the_password() {
     let endpoint = endpoint(&[Some(Mock::Busy)], &Shutdown::new());
     let password = &endpoint.credentials().password;
     let rows = [

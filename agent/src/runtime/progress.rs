@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_add_up_and_never_go_back() {
+    fn progress_is_summed_over_layers_and_never_decreases() {
         let progress = PullProgress::default();
         progress.done("there-already");
         progress.found("waits");
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_with_endless_layers_takes_no_more_memory() {
+    fn the_number_of_tracked_layers_is_bounded() {
         let progress = PullProgress::default();
         for number in 0..LAYERS_PER_IMAGE + 10 {
             progress.found(&number.to_string());

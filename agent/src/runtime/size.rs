@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_docker_writes_them() {
+    fn parses_dockers_size_notation() {
         let rows = [
             ("10m", Some(10 << 20)),
             ("4KB", Some(4096)),

@@ -71,20 +71,20 @@ mod tests {
     }
 
     #[test]
-    fn everybody_is_tried_once_a_round_whoever_named_them() {
+    fn configured_and_learned_addresses_are_each_tried_once_per_round() {
         let mut directory = Directory::new(names(&["a:1", "b:1"]), names(&["b:1", "c:1"]), 0);
         assert_eq!(round(&mut directory, 4), ["b:1", "c:1", "a:1", "b:1"]);
     }
 
     #[test]
-    fn the_first_one_depends_on_chance_only() {
+    fn the_first_address_is_chosen_by_the_random_offset() {
         let first = |begin| Directory::new(names(&["a:1", "b:1", "c:1"]), Vec::new(), begin).next();
         assert_eq!([first(0), first(1), first(5)].map(Option::unwrap), ["a:1", "b:1", "c:1"]);
         assert_eq!(Directory::new(Vec::new(), Vec::new(), 7).next(), None);
     }
 
     #[test]
-    fn what_is_told_is_remembered_once_and_nonsense_never() {
+    fn only_new_and_valid_addresses_are_learned() {
         let mut directory = Directory::new(names(&["a:1"]), Vec::new(), 0);
         assert_eq!(directory.learn(names(&["b:1", "nowhere", ":2"])), Some(names(&["b:1"])));
         assert_eq!(directory.learn(names(&["b:1"])), None);

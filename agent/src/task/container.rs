@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exit_that_is_told_before_the_start_is_answered_is_not_lost() {
+    fn an_exit_before_the_start_call_returns_is_not_lost() {
         let mut container = created();
         container.begin(Action::Start);
         container.exited(&Exit::with_code(3, 90));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_to_stop_was_not_killed_for_its_memory() {
+    fn a_requested_stop_is_not_reported_as_out_of_memory() {
         let end = |asked: bool| {
             let mut container = created();
             container.begin(Action::Start);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_pull_that_was_given_up_is_ignored() {
+    fn the_result_of_an_abandoned_pull_is_ignored() {
         let mut container = Container::default();
         container.begin(Action::Pull);
         container.begin(Action::Discard);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reason_is_cut_between_two_characters() {
+    fn a_long_reason_is_truncated_at_a_character_boundary() {
         let mut container = Container::default();
         container.begin(Action::Pull);
         container.failed(Action::Pull, &"ä".repeat(limits::REASON_BYTES));

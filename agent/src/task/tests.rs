@@ -94,7 +94,7 @@ fn a_container_can_be_found_by_its_name_and_its_labels() {
 }
 
 #[test]
-fn only_who_waits_for_the_log_router_has_a_link_to_it() {
+fn only_dependents_of_the_log_router_are_linked_to_it() {
     let mut web = container("web");
     web.log_configuration = Some(ecs::LogConfiguration {
         log_driver: Some(ecs::LogDriver::Awsfirelens.into()),
@@ -108,7 +108,7 @@ fn only_who_waits_for_the_log_router_has_a_link_to_it() {
 }
 
 #[test]
-fn names_of_other_containers_become_names_on_the_host() {
+fn links_and_volumes_from_use_docker_container_names() {
     let mut app = container("app");
     app.links = vec!["db:database".to_owned(), "cache".to_owned()];
     app.volumes_from =
@@ -123,7 +123,7 @@ fn names_of_other_containers_become_names_on_the_host() {
 }
 
 #[test]
-fn volumes_of_the_host_are_bound_and_others_live_as_long_as_the_task() {
+fn host_volumes_are_bind_mounts_and_others_are_task_scoped() {
     let volume = |name: &str, path: Option<&str>| ecs::Volume {
         name: Some(name.to_owned()),
         host: path.map(|path| ecs::HostVolumeProperties { source_path: Some(path.to_owned()) }),
@@ -149,7 +149,7 @@ fn volumes_of(task: &Task) -> Vec<crate::runtime::Volume> {
 }
 
 #[test]
-fn a_shared_volume_outlives_its_task_and_others_go_with_it() {
+fn shared_volumes_outlive_their_task_and_others_do_not() {
     let volume = |name: &str, docker: ecs::DockerVolumeConfiguration| ecs::Volume {
         name: Some(name.to_owned()),
         docker_volume_configuration: Some(docker),
@@ -178,7 +178,7 @@ fn a_shared_volume_outlives_its_task_and_others_go_with_it() {
 }
 
 #[test]
-fn the_limit_of_the_task_is_the_most_a_container_without_its_own_may_use() {
+fn a_container_without_limits_inherits_the_task_limits() {
     let mut own = container("own");
     own.memory = Some(64);
     own.cpu = Some(100);
@@ -204,7 +204,7 @@ fn a_task_that_is_not_admitted_launches_nothing_but_can_be_stopped() {
 }
 
 #[test]
-fn a_report_is_made_once_for_each_change() {
+fn each_change_produces_one_report() {
     let mut task = task(vec![container("app")], ecs::TaskDefinition::default());
     task.admit();
     assert_eq!(task.next(1).begin, [(0, Action::Pull)]);

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_how_busy_a_host_is() {
+    fn parses_cpu_and_memory_usage_from_proc() {
         let stat = "cpu  10 1 20 300 9 2 3 4 5 6\ncpu0 10 1 20 300 9 2 3 4 5 6\nintr 1\n";
         assert_eq!(cpu(stat), Some(Cpu { all: 349, busy: 40 }));
         assert_eq!(cpu("cpu  1 2\n"), None);

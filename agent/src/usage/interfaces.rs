@@ -62,7 +62,7 @@ Inter-|   Receive                                                |  Transmit
 ";
 
     #[test]
-    fn the_kernels_table_is_read_without_the_way_to_oneself() {
+    fn parses_interface_counters_and_skips_loopback() {
         let expected = json!({"eth0": {
             "rx_bytes": 5000, "rx_packets": 50, "rx_errors": 1, "rx_dropped": 2,
             "tx_bytes": 7000, "tx_packets": 70, "tx_errors": 3, "tx_dropped": 4,
@@ -71,7 +71,7 @@ Inter-|   Receive                                                |  Transmit
     }
 
     #[test]
-    fn what_docker_tells_stays() {
+    fn dockers_own_network_counters_are_not_replaced() {
         let mut stats = json!({"networks": {"eth0": {"rx_bytes": 1}}});
         assert!(!add(&mut stats, Some(std::process::id())));
         assert_eq!(stats["networks"]["eth0"]["rx_bytes"], 1);

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_docker_tells_is_added_up() {
+    fn docker_stats_are_summed_over_interfaces_and_devices() {
         let device = |op: &str, value: u64| json!({"major": 8, "minor": 0, "op": op, "value": value});
         let stats = json!({
             "cpu_stats": {"cpu_usage": {"total_usage": 7}},

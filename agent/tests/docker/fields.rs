@@ -26,7 +26,7 @@ fn ulimit(name: ecs::UlimitName, soft: i32, hard: i32) -> ecs::Ulimit {
 }
 
 #[tokio::test]
-async fn limits_hold_inside() {
+async fn resource_limits_apply_inside_the_container() {
     let Some(mut host) = Host::start("limits_hold_inside").await else { return };
     let mut app =
         shell("app", "ulimit -n; ulimit -Hn; ulimit -c; cat /sys/fs/cgroup/memory.max; free -m | tail -0");
@@ -48,7 +48,7 @@ async fn limits_hold_inside() {
 }
 
 #[tokio::test]
-async fn a_task_may_have_more_cores_than_the_host_when_its_instance_offers_them() {
+async fn a_cpu_limit_may_exceed_the_hosts_cores() {
     let Some(mut host) = Host::start("a_task_may_have_more_cores_than_the_host").await else { return };
     // The file that holds the CPU quota depends on the cgroup version.
     let script = "cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us";
@@ -62,8 +62,8 @@ async fn a_task_may_have_more_cores_than_the_host_when_its_instance_offers_them(
 }
 
 #[tokio::test]
-async fn linux_parameters_hold_inside() {
-    let Some(mut host) = Host::start("linux_parameters_hold_inside").await else { return };
+async fn linux_parameters_apply_inside_the_container() {
+    let Some(mut host) = Host::start("linux_parameters_apply_inside_the_container").await else { return };
     let script = "grep CapEff /proc/self/status; df -k /dev/shm | tail -1; df -k /scratch | tail -1; \
                   grep ' /scratch ' /proc/mounts; ls -l /dev/zilch; cat /proc/1/comm";
     let mut app = shell("app", script);
@@ -97,8 +97,10 @@ async fn linux_parameters_hold_inside() {
 }
 
 #[tokio::test]
-async fn names_and_addresses_hold_inside() {
-    let Some(mut host) = Host::start("names_and_addresses_hold_inside").await else { return };
+async fn hostname_and_dns_settings_apply_inside_the_container() {
+    let Some(mut host) = Host::start("hostname_and_dns_settings_apply_inside_the_container").await else {
+        return;
+    };
     let mut app = shell("app", "hostname; cat /etc/resolv.conf; grep elsewhere /etc/hosts");
     app.hostname = some("anchor");
     app.dns_servers = list(["192.0.2.53"]);
@@ -115,8 +117,10 @@ async fn names_and_addresses_hold_inside() {
 }
 
 #[tokio::test]
-async fn kernel_settings_and_protection_hold_inside() {
-    let Some(mut host) = Host::start("kernel_settings_and_protection_hold_inside").await else { return };
+async fn sysctls_and_security_options_apply_inside_the_container() {
+    let Some(mut host) = Host::start("sysctls_and_security_options_apply_inside_the_container").await else {
+        return;
+    };
     let script = "cat /proc/sys/net/ipv4/ip_unprivileged_port_start; cat /proc/sys/kernel/msgmax; \
                   (touch /here 2>&1 || true); grep NoNewPrivs /proc/self/status";
     let mut app = shell("app", script);
@@ -142,7 +146,7 @@ async fn kernel_settings_and_protection_hold_inside() {
 }
 
 #[tokio::test]
-async fn a_terminal_and_an_open_input_are_there_when_asked_for() {
+async fn a_tty_and_stdin_are_provided_only_on_request() {
     let Some(mut host) = Host::start("a_terminal_and_an_open_input_are_there").await else { return };
     let script = "if [ -t 1 ]; then echo terminal; else echo none; fi; read -t 1 line; echo $?";
     let mut app = shell("app", script);
@@ -159,7 +163,7 @@ async fn a_terminal_and_an_open_input_are_there_when_asked_for() {
 }
 
 #[tokio::test]
-async fn entry_point_command_user_and_folder_are_those_of_the_definition() {
+async fn entry_point_command_user_and_working_directory_are_applied() {
     let Some(mut host) = Host::start("entry_point_command_user_and_folder").await else { return };
     let mut app = shell("app", "");
     app.entry_point = list(["sh", "-c", "echo \"$0 $1 $NAME\"; id -u; id -g; pwd"]);
@@ -172,8 +176,10 @@ async fn entry_point_command_user_and_folder_are_those_of_the_definition() {
 }
 
 #[tokio::test]
-async fn log_drivers_are_the_engines_with_their_options() {
-    let Some(mut host) = Host::start("log_drivers_are_the_engines_with_their_options").await else { return };
+async fn log_drivers_and_their_options_are_passed_to_docker() {
+    let Some(mut host) = Host::start("log_drivers_and_their_options_are_passed_to_docker").await else {
+        return;
+    };
     let log = |driver: ecs::LogDriver, options: &[(&str, &str)]| {
         Some(ecs::LogConfiguration {
             log_driver: Some(driver.into()),

@@ -8,8 +8,10 @@ use crate::host::{Host, polite, shell, task};
 use crate::image::run;
 
 #[tokio::test]
-async fn a_container_runs_as_its_definition_says() {
-    let Some(mut host) = Host::start("a_container_runs_as_its_definition_says").await else { return };
+async fn a_container_runs_with_the_settings_of_its_definition() {
+    let Some(mut host) = Host::start("a_container_runs_with_the_settings_of_its_definition").await else {
+        return;
+    };
     let mut app = shell("app", "echo $GREETING; pwd; id -u; echo oops >&2; exit 7");
     app.environment =
         vec![ecs::KeyValuePair { name: Some("GREETING".to_owned()), value: Some("hello".to_owned()) }];
@@ -58,8 +60,9 @@ async fn a_container_that_ignores_sigterm_is_killed_after_its_stop_timeout() {
 }
 
 #[tokio::test]
-async fn what_runs_is_adopted_and_what_ended_meanwhile_is_told() {
-    let Some(mut host) = Host::start("what_runs_is_adopted_and_what_ended_meanwhile_is_told").await else {
+async fn a_restart_adopts_running_containers_and_reports_missed_exits() {
+    let Some(mut host) = Host::start("a_restart_adopts_running_containers_and_reports_missed_exits").await
+    else {
         return;
     };
     let stays = host.want(task(vec![shell("stays", "sleep 600")])).await;
@@ -82,8 +85,10 @@ async fn what_runs_is_adopted_and_what_ended_meanwhile_is_told() {
 }
 
 #[tokio::test]
-async fn a_container_that_somebody_removes_was_killed() {
-    let Some(mut host) = Host::start("a_container_that_somebody_removes_was_killed").await else { return };
+async fn an_externally_removed_container_is_reported_as_killed() {
+    let Some(mut host) = Host::start("an_externally_removed_container_is_reported_as_killed").await else {
+        return;
+    };
     let id = host.want(task(vec![shell("app", "sleep 600")])).await;
     let running = host.until_status(&id, "RUNNING").await;
     run(&host.docker_host, &["rm", "-f", &running.containers[0].runtime_id]).expect("the container exists");
@@ -93,8 +98,9 @@ async fn a_container_that_somebody_removes_was_killed() {
 }
 
 #[tokio::test]
-async fn a_volume_of_the_task_is_shared_and_removed_with_it() {
-    let Some(mut host) = Host::start("a_volume_of_the_task_is_shared_and_removed_with_it").await else {
+async fn a_task_volume_is_shared_by_containers_and_removed_with_the_task() {
+    let Some(mut host) = Host::start("a_task_volume_is_shared_by_containers_and_removed_with_the_task").await
+    else {
         return;
     };
     let point = ecs::MountPoint {
@@ -128,7 +134,7 @@ async fn a_volume_of_the_task_is_shared_and_removed_with_it() {
 }
 
 #[tokio::test]
-async fn containers_stop_in_the_reverse_of_the_order_in_which_they_started() {
+async fn containers_stop_in_reverse_start_order() {
     let Some(mut host) = Host::start("containers_stop_in_the_reverse_of_the_order").await else { return };
     let after = |name: &str| ecs::ContainerDependency {
         container_name: Some(name.to_owned()),

@@ -37,8 +37,8 @@ async fn fetch(port: i32) -> String {
 }
 
 #[tokio::test]
-async fn a_port_that_docker_chose_leads_to_the_container() {
-    let Some(mut host) = Host::start("a_port_that_docker_chose_leads_to_the_container").await else { return };
+async fn a_dynamic_host_port_reaches_the_container() {
+    let Some(mut host) = Host::start("a_dynamic_host_port_reaches_the_container").await else { return };
     let mut web = shell("web", SERVE);
     web.port_mappings = vec![mapping(8080, Some(0))];
     let id = host.want(task(vec![web])).await;
@@ -50,9 +50,8 @@ async fn a_port_that_docker_chose_leads_to_the_container() {
 }
 
 #[tokio::test]
-async fn a_range_of_ports_leads_to_that_of_the_container_and_is_nobody_elses() {
-    let Some(mut host) =
-        Host::start("a_range_of_ports_leads_to_that_of_the_container_and_is_nobody_elses").await
+async fn host_port_ranges_reach_their_container_and_do_not_overlap() {
+    let Some(mut host) = Host::start("host_port_ranges_reach_their_container_and_do_not_overlap").await
     else {
         return;
     };
@@ -99,8 +98,10 @@ async fn containers_of_a_task_reach_each_other_by_links() {
 }
 
 #[tokio::test]
-async fn host_and_none_mode_are_what_they_say() {
-    let Some(mut host) = Host::start("host_and_none_mode_are_what_they_say").await else { return };
+async fn host_and_none_network_modes_are_passed_to_docker() {
+    let Some(mut host) = Host::start("host_and_none_network_modes_are_passed_to_docker").await else {
+        return;
+    };
     for (mode, name) in [(ecs::NetworkMode::Host, "host"), (ecs::NetworkMode::None, "none")] {
         let mut wanted = task(vec![shell("app", "sleep 600")]);
         let definition = wanted.task_definition.as_mut().expect("the task has a definition");

@@ -6,8 +6,8 @@ use crate::host::{Host, shell, task};
 use crate::image::{IMAGE, run};
 
 #[tokio::test]
-async fn containers_of_others_are_neither_seen_nor_touched() {
-    let Some(mut host) = Host::start("containers_of_others_are_neither_seen_nor_touched").await else {
+async fn foreign_containers_are_neither_listed_nor_stopped() {
+    let Some(mut host) = Host::start("foreign_containers_are_neither_listed_nor_stopped").await else {
         return;
     };
     let theirs = format!("{}=0123456789abcdef0123456789abcdef", label::CONTAINER_INSTANCE);

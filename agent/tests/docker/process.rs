@@ -10,8 +10,8 @@ use futures::{StreamExt as _, stream};
 use crate::host::{Host, shell, task};
 
 #[tokio::test]
-async fn a_kill_for_memory_is_told_as_such() {
-    let Some(mut host) = Host::start("a_kill_for_memory_is_told_as_such").await else { return };
+async fn an_oom_kill_is_reported_as_out_of_memory() {
+    let Some(mut host) = Host::start("an_oom_kill_is_reported_as_out_of_memory").await else { return };
     // With cgroup v1, containerd starts watching for OOM kills only after the process has started.
     let mut greedy = shell("greedy", "sleep 1; exec tail /dev/zero");
     greedy.memory = Some(16);
@@ -49,8 +49,10 @@ async fn a_command_that_does_not_exist_cannot_be_started() {
 }
 
 #[tokio::test]
-async fn an_image_that_is_nowhere_cannot_be_pulled() {
-    let Some(mut host) = Host::start("an_image_that_is_nowhere_cannot_be_pulled").await else { return };
+async fn an_unavailable_image_fails_the_task_with_a_pull_error() {
+    let Some(mut host) = Host::start("an_unavailable_image_fails_the_task_with_a_pull_error").await else {
+        return;
+    };
     let mut broken = shell("broken", "");
     // Nothing listens on this port, so the pull fails immediately.
     broken.image = Some("127.0.0.1:9/nowhere/nothing:1".to_owned());
@@ -62,8 +64,11 @@ async fn an_image_that_is_nowhere_cannot_be_pulled() {
 }
 
 #[tokio::test]
-async fn health_checks_decide_about_dependents() {
-    let Some(mut host) = Host::start("health_checks_decide_about_dependents").await else { return };
+async fn a_dependent_container_starts_after_a_passing_health_check() {
+    let Some(mut host) = Host::start("a_dependent_container_starts_after_a_passing_health_check").await
+    else {
+        return;
+    };
     let check = |command: &str| ecs::HealthCheck {
         command: vec!["CMD-SHELL".to_owned(), command.to_owned()],
         interval: Some(1),

@@ -48,7 +48,7 @@ fn end(folder: &Path) -> Option<i32> {
 }
 
 #[test]
-fn a_container_in_the_sandbox_of_another_lives_as_long_as_its_process() {
+fn a_sandboxed_containers_supervisor_exits_with_its_exit_code() {
     // Become a subreaper, like the containerd shim, so that the orphaned supervisor becomes a child of this process.
     set_child_subreaper(Some(rustix::process::getpid())).expect("this process can become a subreaper");
     let folder = tempfile::tempdir().expect("a temporary directory can be created");

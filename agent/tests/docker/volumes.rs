@@ -27,8 +27,10 @@ fn docker_volume(name: &str, docker: ecs::DockerVolumeConfiguration) -> ecs::Vol
 }
 
 #[tokio::test]
-async fn a_shared_volume_is_made_once_and_stays() {
-    let Some(mut host) = Host::start("a_shared_volume_is_made_once_and_stays").await else { return };
+async fn a_shared_volume_is_created_once_and_outlives_its_tasks() {
+    let Some(mut host) = Host::start("a_shared_volume_is_created_once_and_outlives_its_tasks").await else {
+        return;
+    };
     let name = format!("berth-test-{}", task(vec![]).task_id);
     let volume = |autoprovision: bool| {
         let docker = ecs::DockerVolumeConfiguration {
@@ -63,8 +65,8 @@ async fn a_shared_volume_is_made_once_and_stays() {
 }
 
 #[tokio::test]
-async fn the_driver_of_a_volume_is_told_what_the_definition_says() {
-    let Some(mut host) = Host::start("the_driver_of_a_volume_is_told_what_the_definition_says").await else {
+async fn a_volumes_driver_and_options_are_passed_to_docker() {
+    let Some(mut host) = Host::start("a_volumes_driver_and_options_are_passed_to_docker").await else {
         return;
     };
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=3m")];

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_same_key_waits_and_released_keys_are_forgotten() {
+    async fn locks_are_per_key_and_removed_after_release() {
         let locks = Exclusive::default();
         let held = locks.lock("a".to_owned()).await;
         assert!(locks.lock("a".to_owned()).now_or_never().is_none());

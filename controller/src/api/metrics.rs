@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_methods_of_the_schema_and_no_others_by_name() {
+    fn unknown_methods_are_counted_under_one_label() {
         let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         let flying = metrics.begin();

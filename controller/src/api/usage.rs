@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_use_is_told_once_in_a_while() {
+    async fn key_use_is_reported_once_per_interval() {
         let (clock, hand) = Clock::manual(1_000);
         let usage = Usage::new(10, clock);
         let key: Arc<str> = Arc::from("BKU1");

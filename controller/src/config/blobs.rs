@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_needs_a_valid_location_an_endpoint_that_parses_and_credentials() {
+    fn a_bucket_needs_a_valid_location_endpoint_and_credentials() {
         let config = |store: &str, endpoint: &str, has_credentials: bool| Config {
             store: store.to_owned(),
             store_endpoint: Some(endpoint.to_owned()).filter(|endpoint| !endpoint.is_empty()),

@@ -7,7 +7,7 @@ fn resolve(args: &[&str]) -> Result<Intent, Error> {
 }
 
 #[test]
-fn reports_every_mistake_at_once() {
+fn reports_all_errors_at_once() {
     let Err(Error::Mistakes(mistakes)) = resolve(&["--instance-lost-after", "1s"]) else {
         panic!("accepted");
     };
@@ -38,7 +38,7 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
-fn the_network_of_tasks_is_encrypted_when_the_file_or_a_flag_says_so() {
+fn task_network_encryption_is_enabled_by_file_or_flag() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("controller.toml");
     std::fs::write(&file, "task_network_encryption = true\n").unwrap();
@@ -53,7 +53,7 @@ fn the_network_of_tasks_is_encrypted_when_the_file_or_a_flag_says_so() {
 }
 
 #[test]
-fn unknown_settings_fail_only_the_check() {
+fn unknown_settings_fail_only_with_check_config() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("controller.toml");
     std::fs::write(&file, "colour = \"blue\"\n").unwrap();

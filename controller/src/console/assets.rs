@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_small_and_asks_nobody_else() {
+    fn the_console_is_small_and_loads_nothing_from_other_sites() {
         let first = ASSETS.files.iter().filter(|(name, _)| !is_on_demand(name)).map(|(_, file)| file);
         let size: usize = first.chain([&ASSETS.page]).map(|file| file.compressed.len()).sum();
         assert!(size <= 150 << 10, "{size} bytes");

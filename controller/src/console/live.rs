@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thing_that_changes_often_is_told_once_and_other_regions_are_not() {
+    fn a_batch_omits_duplicate_changes_and_other_regions() {
         let mut batch = Batch::default();
         let alarm = |name: &str| Change::Alarm(name.to_owned());
         batch.add(changed(1, None, vec![alarm("a"), alarm("a")]), None, &|_| true);

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_guesses_has_to_wait() {
+    fn repeated_failed_logins_block_the_address_for_a_period() {
         let (attempts, from) = (Attempts::default(), IpAddr::from([10, 0, 0, 1]));
         for _ in 0..LOGIN_ATTEMPTS {
             assert!(attempts.check(from, 0).is_ok());
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_good_once() {
+    fn a_login_link_works_only_once() {
         let attempts = Attempts::default();
         assert!(attempts.use_up("a".to_owned(), 0));
         assert!(!attempts.use_up("a".to_owned(), 90_000));

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pages_of_this_origin_may_change_something() {
+    fn only_same_origin_pages_may_change_state() {
         let rows: [(&[(&str, &str)], bool); 7] = [
             (&[], true),
             (&[("origin", "http://c1:7402"), ("sec-fetch-site", "same-origin")], true),

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bodies_have_so_much_room_together_and_give_it_back() {
+    async fn bodies_share_a_budget_and_release_it_on_drop() {
         let room = Room::new(10);
         let first = room.collect(Body::from("123456")).await.expect("the first body fits the budget");
         assert_eq!(first.bytes, "123456");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_does_not_end_is_given_up() {
+    async fn reading_an_endless_body_times_out() {
         let endless = || Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
         assert!(Room::new(10).collect(endless()).await.is_err());
         discard(endless()).await;

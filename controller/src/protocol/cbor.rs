@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_read_as_clients_write_it() {
+    fn decodes_requests_as_aws_clients_encode_them() {
         let text = |text: &str| Cbor::Text(text.to_owned());
         let body = encode(&Cbor::Map(vec![
             (text("Namespace"), text("AWS/ECS")),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_times_and_doubles_where_clients_expect_them() {
+    fn responses_encode_timestamps_and_doubles_by_schema_type() {
         let document = br#"{"Label":"x","Datapoints":[{"Timestamp":60,"Sum":2}]}"#;
         let bytes = write(index("berth.cloudwatch.v1.GetMetricStatisticsResponse"), document);
         let read: Cbor = ciborium::from_reader(bytes.as_slice()).unwrap();

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_operation_does_not_declare_has_the_general_name() {
+    fn operations_declare_only_their_listed_exceptions() {
         assert!(is_declared("CreateService", "UnsupportedFeatureException"));
         assert!(!is_declared("CreateCluster", "UnsupportedFeatureException"));
         assert!(!is_declared("DiscoverPollEndpoint", "ClusterNotFoundException"));

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_berths_own_is_there_too() {
+    fn berth_specific_fields_and_services_are_available() {
         let operation = &OPERATIONS["/berth.ecs.v1.Services/DescribeServices"];
         let answer = berth_proto::ecs::v1::DescribeServicesResponse {
             services: vec![berth_proto::ecs::v1::Service { lost_count: Some(2), ..Default::default() }],
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_unsigned_numbers_come_through() {
+    fn bytes_and_unsigned_numbers_are_transcoded() {
         let operation = &OPERATIONS["/berth.admin.v1.Admin/ReadLogs"];
         let chunk =
             berth_proto::agent::v1::LogChunk { bytes: b"<b>".to_vec(), source: 2, ..Default::default() };

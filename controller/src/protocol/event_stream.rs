@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_are_whole_however_they_arrive() {
+    async fn messages_are_reassembled_from_arbitrary_chunks() {
         let framed = |text: &str| {
             let mut bytes = vec![0, 0, 0, 0, u8::try_from(text.len()).unwrap()];
             bytes.extend(text.as_bytes());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_within_the_stream_is_an_exception_that_clients_know() {
+    fn an_error_in_the_stream_becomes_an_exception_event() {
         let bytes = fault(&Fault::new("SessionTimeoutException", "too long"));
         let message = read_message_from(bytes).unwrap();
         let header = |name: &str| {

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_where_in_the_document_a_text_is() {
+    fn parameter_names_give_the_path_in_the_document() {
         let form = "Action=DescribeSubnets&Version=2016-11-15&Filter.10.Name=b&Filter.2.Name=a&Filter.2.Value.1=x&\
                     Filter.2.Value.2=y%26z&SubnetId.member.1=s&MaxResults=5";
         let expected = json!({
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_nobody_knows_is_told() {
+    fn an_unknown_parameter_is_reported() {
         let deep = "a.".repeat(1 << 16);
         for (form, expected) in
             [("Colour=red", "Colour"), ("Filter.1.Values.1=x", "Values"), (deep.as_str(), deep.as_str())]

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_document_is_refused_or_read_whole() {
+    fn a_damaged_document_is_rejected_or_round_trips() {
         let (mut read, mut all) = (0, 0);
         for seed in 0..10 {
             let mut rng = StdRng::seed_from_u64(seed);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_form_is_refused_or_read() {
+    fn a_damaged_form_is_rejected_or_parsed() {
         let whole = b"Filter.1.Name=vpc-id&Filter.1.Value.1=x&Filter.1.Value.2=y%20z&MaxResults=5";
         let names: Vec<&str> = Schema::get().names().collect();
         let place = names.iter().position(|name| *name == "berth.ec2.v1.DescribeSubnetsRequest");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_cbor_is_refused_or_read() {
+    fn damaged_cbor_is_rejected_or_parsed() {
         let (mut read, mut all) = (0, 0);
         for (place, name) in Schema::get().names().enumerate() {
             let message = super::super::json::tests::random_message(name, 1);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_signature_is_refused() {
+    fn a_damaged_signature_is_rejected() {
         let (mut read, all) = (0, 20_000);
         for seed in 0..all {
             let mut rng = StdRng::seed_from_u64(seed);

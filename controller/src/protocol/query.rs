@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_the_status_by_which_clients_know_whether_to_try_again() {
+    fn error_statuses_tell_clients_whether_to_retry() {
         let rows = [
             ("ServerException", StatusCode::INTERNAL_SERVER_ERROR),
             ("InvalidParameterException", StatusCode::BAD_REQUEST),

@@ -352,12 +352,12 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_the_console_may_see_can_be_written() {
+    fn the_full_schema_for_the_console_builds() {
         assert!(Schema::whole("berth.agent.v1.TaskSamples").is_some());
     }
 
     #[test]
-    fn no_message_has_more_members_than_a_writer_can_remember() {
+    fn no_message_has_more_fields_than_the_writers_bit_set() {
         for message in &Schema::get().messages {
             assert!(message.members.len() <= 64);
         }

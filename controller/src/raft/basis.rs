@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_term_travels_as_it_is_and_a_revision_is_no_term() {
+    fn conditions_round_trip_and_terms_are_encoded_unchanged() {
         for condition in [Condition::Term(7), Condition::Revision(0), Condition::Revision(7)] {
             assert_eq!(Condition::from_wire(condition.to_wire()), condition);
         }

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_is_not_told_of_a_commit_before_the_leader_has_synced_it() {
+    async fn a_commit_is_not_announced_before_the_leader_has_synced_it() {
         let (commits, vote) = (Commits::default(), Vote::new_committed(2, 1.into()));
         let is_permitted = |commit| commits.permit(&vote, commit).now_or_never().is_some();
         assert!(is_permitted(None) && is_permitted(log_id(1, 7)) && !is_permitted(log_id(2, 8)));

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_of_few_large_entries_is_cut_by_its_bytes() {
+    async fn a_log_of_few_large_entries_is_compacted_by_size() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = LogStore::open(&Arc::new(Disk::open(dir.path()).unwrap())).unwrap();
         let step = |metrics: &RaftMetrics<_, _>, log: &LogStore| step(metrics, log, MIB << 20);

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_contradiction_is_named() {
+    fn every_invalid_value_is_reported() {
         let ms = NonZeroDuration::from_millis;
         let config = Config {
             heartbeat: ms(200),

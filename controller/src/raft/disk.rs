@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_in_use_is_named() {
+    fn a_directory_in_use_is_reported_as_such() {
         let dir = tempfile::tempdir().unwrap();
         let _first = Disk::open(dir.path()).unwrap();
         let second = Disk::open(dir.path()).map(|_disk| ());
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_is_there_after_reopening() {
+    fn synced_data_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::open(dir.path()).unwrap();
         disk.tree("t").unwrap().insert(b"k", b"v").unwrap();

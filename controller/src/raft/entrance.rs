@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_used_unless_the_leader_knows_better() {
+    fn local_data_is_used_unless_it_is_corrupt_stale_or_superseded() {
         let damaged = Own { damage: Some("a gap".to_owned()), ..own(Some(9)) };
         let joins = Own { joins: true, ..own(Some(9)) };
         let is_over = |verdict| matches!(verdict, Verdict::StartOver(_));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_cluster_stored_is_refused() {
+    fn data_of_another_cluster_is_rejected() {
         let check = |found, expected| {
             check_cluster(Path::new("d"), found, expected).map_err(|error| error.to_string())
         };
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_aside_is_whole_and_replaces_what_was() {
+    fn quarantine_moves_all_data_and_replaces_the_previous_quarantine() {
         let dir = tempfile::tempdir().unwrap();
         for text in ["one", "two"] {
             fs::create_dir(dir.path().join("raft")).unwrap();

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_drawn_once() {
+    fn an_id_is_generated_only_once() {
         let dir = tempfile::tempdir().unwrap();
         let first = load_or_draw(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(1)).unwrap();
         let again = load_or_draw(&Disk::open(dir.path()).unwrap(), &Entropy::seeded(2)).unwrap();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_reads_as_it_is_written() {
+    fn an_id_round_trips_through_its_text_form() {
         let id = ControllerId(0xbee);
         assert_eq!(id.to_string(), "0000000000000bee");
         assert_eq!(id.to_string().parse(), Ok(id));

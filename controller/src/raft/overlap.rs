@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_acknowledges_only_what_is_synced_also_if_it_led_before() {
+    async fn a_follower_acknowledges_only_synced_entries_even_if_it_led_before() {
         let (mut log, disk, _commits) = led_by(1).await;
         log.blocking_append(blank(0)).await.unwrap();
         log.save_vote(&Vote::new_committed(4, 2.into())).await.unwrap();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_release_finds_a_vote_that_makes_it_the_leader() {
+    async fn a_leaders_own_vote_is_stored_and_read_as_a_candidates() {
         let (mut log, mut disk, _commits) = led_by(1).await;
         let candidate = Some(Vote::new(3, 1.into()));
         assert_eq!(disk.read_vote().await.unwrap(), candidate, "an earlier release reads this");

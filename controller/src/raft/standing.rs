@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_what_cannot_be_read_is_nothing() {
+    fn the_file_round_trips_and_an_unreadable_one_gives_the_default() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Standing::read(dir.path()), Standing::default());
         let place =

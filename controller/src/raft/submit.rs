@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_what_waits_in_order_and_within_its_bounds() {
+    fn a_batch_takes_queued_commands_in_order_up_to_its_size_limit() {
         let (submitter, mut submissions) = channel(admission());
         let _waiting = [1, 2, ENTRY_BYTES - 3, 4].map(|bytes| submit(&submitter, bytes));
         let first = submissions.try_recv().unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_any_more_is_left_out() {
+    fn abandoned_submissions_are_left_out_of_the_batch() {
         let (submitter, mut submissions) = channel(admission());
         let _first = submit(&submitter, 1);
         drop(submit(&submitter, 2));
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn batches_under_way_are_bounded_and_the_rest_gathers() {
+    async fn batches_in_flight_are_bounded_and_the_rest_is_queued() {
         let (submitter, submissions) = channel(admission());
         let waiting: Vec<_> = (0..10).map(|_| submit(&submitter, 1)).collect();
         drop(submitter);

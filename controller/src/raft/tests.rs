@@ -48,11 +48,11 @@ impl StoreBuilder<TypeConfig, MemoryDisk, StateMachine, ()> for InMemory {
 }
 
 #[test]
-fn the_stores_on_disk_keep_what_openraft_expects_of_them() {
+fn the_disk_stores_meet_openrafts_storage_contract() {
     Suite::test_all(OnDisk).unwrap();
 }
 
 #[test]
-fn the_stores_in_memory_keep_what_openraft_expects_of_them() {
+fn the_memory_stores_meet_openrafts_storage_contract() {
     Suite::test_all(InMemory).unwrap();
 }

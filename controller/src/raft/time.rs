@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_jump_needs_a_steady_majority_or_a_majority_and_time() {
+    fn a_clock_jump_needs_a_steady_majority_or_a_majority_and_a_delay() {
         const JUMP: i64 = 50_000;
         let witness = |skew_ms, has_clock_jumped| Witness {
             is_voter: true,

@@ -131,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_rejected_or_safe(
+        fn any_text_is_rejected_or_parsed_safely(
             text in r#"(/v2|bytes=)?(/|-|"|=|\.\.|%2e|ab|realm|tags|list|blobs|uploads|manifests|0|18446744073709551615){0,9}"#,
         ) {
             fuzz(&text);

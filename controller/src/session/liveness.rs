@@ -109,12 +109,12 @@ mod tests {
     }
 
     #[test]
-    fn a_series_of_new_leaders_disconnects_nobody() {
+    fn a_series_of_new_leaders_disconnects_no_agents() {
         assert!(!is_cut_off(&[(2, false), (2, true), (3, false), (4, true), (4, true), (5, false)]));
     }
 
     #[test]
-    fn a_controller_is_cut_off_if_it_cannot_reach_the_leader_or_finds_none() {
+    fn a_controller_without_a_reachable_leader_is_cut_off() {
         assert!(!is_cut_off(&[(1, true); 3]));
         assert!(is_cut_off(&[(1, true); 4]));
         assert!(is_cut_off(&[(1, true), (2, false), (3, false), (4, false)]));

@@ -40,7 +40,7 @@ fn cluster() -> Cluster {
 }
 
 #[tokio::test]
-async fn an_agent_that_was_told_more_elsewhere_is_greeted_with_no_less() {
+async fn a_lagging_controller_catches_up_to_the_agents_manifest() {
     let controllers = harness::Cluster::new(71).of(2).await;
     let (leader, follower) = (&controllers[0].consensus, &controllers[1].consensus);
     leader.proposer().propose(Command::CreateCluster(cluster())).await.unwrap();
@@ -86,7 +86,7 @@ pub(super) fn join(state: &mut Installation, number: u8) -> InstanceId {
 }
 
 #[test]
-fn an_agent_hears_what_changed_of_the_network_or_all_of_it_if_that_is_what_it_understands() {
+fn network_updates_are_deltas_only_if_the_agent_supports_them() {
     use controller_message::Message;
     let mut state = fleet_state();
     let id = join(&mut state, 1);
@@ -131,7 +131,7 @@ fn an_agent_that_resumes_is_not_sent_the_network_again() {
 }
 
 #[test]
-fn a_controller_that_has_not_computed_the_names_does_not_erase_those_of_an_agent() {
+fn names_are_not_sent_before_the_controller_has_computed_them() {
     for resume in [None, Some(pb::Resume::default())] {
         let mut told = names::Told::greeted(&pb::Hello { takes_names: true, resume, ..hello() });
         assert!(told.news(&names::All::default(), None).is_none());

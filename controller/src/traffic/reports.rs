@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_proxy_is_lost_once_nobody_has_heard_it_for_a_second() {
+    async fn a_proxy_is_lost_after_a_second_without_a_heartbeat() {
         let (heard, view) = (Heard::default(), State::default());
         heard.beat(vec![beat("a", 0), beat("b", 900)]);
         assert!(heard.live(&view).is_none(), "others may not have been heard yet");
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_runtime_goes_on_while_a_call_waits_for_the_planner() {
+    async fn the_runtime_keeps_running_while_a_call_waits_for_the_planner() {
         let heard = Heard::default();
         let ((locked, is_locked), (finish, planning)) =
             (std::sync::mpsc::channel(), std::sync::mpsc::channel());

@@ -117,7 +117,7 @@ async fn a_silent_proxy_is_forgotten_unless_the_liveness_call_lists_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_counted_once_whichever_way_they_come() {
+async fn requests_are_counted_once_from_full_and_delta_reports() {
     let mut pair = Pair::new(0);
     pair.roster.hear("p", &pair.session, whole(0, 103));
     pair.roster.hear("p", &pair.session, pb::Report { is_delta: true, ..whole(0, 4) });

@@ -11,7 +11,7 @@ use crate::workload::Workload;
 use crate::world::{scenario, until};
 
 #[test]
-fn steps_of_hours_and_weeks_leave_time_schedules_and_secrets_intact() {
+fn clock_jumps_leave_cluster_time_schedules_and_secrets_intact() {
     scenario(3, async |world| {
         let mut workload = Box::pin(Workload::create(&world)).await;
         for hours in [2, 30 * 24, -30 * 24] {

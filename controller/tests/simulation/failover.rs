@@ -13,7 +13,7 @@ use crate::workload::resources;
 use crate::world::{ACCOUNT, HOME, scenario, until};
 
 #[test]
-fn the_default_election_timeout_tolerates_a_stall_and_replaces_a_dead_leader_quickly() {
+fn the_default_election_timeout_tolerates_stalls_and_fails_over_quickly() {
     scenario(3, async |world| {
         let (api, leader) = (world.api(), world.leader().await);
         world.others(leader).for_each(|other| world.delay(leader, other));
@@ -43,7 +43,7 @@ fn a_controller_below_the_feature_level_cannot_join() {
 }
 
 #[test]
-fn leaders_that_crash_during_a_scale_up_start_no_task_too_many() {
+fn leader_crashes_during_a_scale_up_start_no_extra_tasks() {
     scenario(3, async |world| {
         let api = world.api();
         let agents = [1, 2].map(|number| Agent::new(&world, HOME, number).start(number.into()));

@@ -10,7 +10,7 @@ use crate::workload::resources;
 use crate::world::{ACCOUNT, HOME, scenario, until};
 
 #[test]
-fn an_agent_of_the_first_release_runs_the_tasks_of_its_capacity_provider() {
+fn a_first_release_agent_runs_the_tasks_of_its_capacity_provider() {
     scenario(1, async |world| {
         let api = world.api();
         let old = Agent::new(&world, HOME, 1).of_first_release().start(0);
@@ -44,7 +44,7 @@ fn an_agent_of_the_first_release_runs_the_tasks_of_its_capacity_provider() {
 }
 
 #[test]
-fn target_health_lists_the_tasks_of_an_earlier_revision_in_their_own_group() {
+fn target_health_lists_an_old_revisions_tasks_in_their_own_group() {
     scenario(1, async |world| {
         let api = world.api();
         let agent = Agent::new(&world, HOME, 1).start(0);

@@ -28,7 +28,7 @@ fn a_new_session_waits_a_second_for_a_leader() {
 }
 
 #[test]
-fn a_session_outlives_the_leader_that_had_its_reports() {
+fn a_session_survives_the_loss_of_the_leader_with_reports_in_flight() {
     scenario(3, async |world| {
         let (api, leader) = (world.api(), world.leader().await);
         let follower = (leader + 1) % 3;
@@ -80,7 +80,7 @@ fn a_leader_without_a_quorum_ends_its_sessions() {
 }
 
 #[test]
-fn the_tasks_of_a_silent_host_are_replaced_after_ten_seconds_and_stopped_when_it_returns() {
+fn a_lost_hosts_tasks_are_replaced_and_then_stopped_when_it_returns() {
     scenario(1, async |world| {
         let (api, lost) = (world.api(), Agent::new(&world, HOME, 1).start(0));
         resources::definition(&api, "web", "web").await;

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_console_is_where_the_controller_says() {
+    fn the_console_url_uses_the_address_that_the_controller_reports() {
         assert_eq!(found("10.0.0.1:443", true, "10.0.0.1:7400"), Ok("https://10.0.0.1:443".to_owned()));
         assert_eq!(found("127.0.0.1:9", false, "[::1]:7400"), Ok("http://127.0.0.1:9".to_owned()));
         assert!(

@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_here_or_in_a_task() {
+    fn parses_local_paths_and_task_paths() {
         let there = |task: &str, path: &str| Place::There { task: task.into(), path: path.into() };
         let arn = "arn:aws:ecs:us-east-1:000000000000:task/default/3f2a";
         let rows = [
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_has_a_directory_and_a_name() {
+    fn splits_a_path_into_directory_and_name() {
         assert_eq!(split("/a/b"), ("/a".to_owned(), "b".into()));
         assert_eq!(split("/a/b/"), ("/a".to_owned(), "b".into()));
         assert_eq!(split("/b"), ("/".to_owned(), "b".into()));

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_shown_once_however_often_it_comes() {
+    fn a_repeated_event_is_printed_once() {
         let event =
             |revision, message: &str| Event { revision, message: message.to_owned(), ..Event::default() };
         let mut position = Position::default();

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_without_a_figure_keeps_its_place() {
+    fn a_period_without_a_data_point_leaves_a_gap() {
         let at = |seconds| Timestamp { seconds, nanos: 0 };
         let result = MetricDataResult {
             timestamps: vec![at(120), at(240), at(900)],

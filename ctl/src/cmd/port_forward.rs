@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_one_or_two() {
+    fn parses_port_mappings() {
         let ports = |local, remote| Ok(Ports { local, host: String::new(), remote });
         assert_eq!("80".parse(), ports(80, 80));
         assert_eq!("8080:80".parse(), ports(8080, 80));

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_share_the_host_and_go_round_the_zones() {
+    fn agents_share_the_host_and_get_zones_round_robin() {
         let state =
             new_state(&Wanted { zones: vec!["x".into(), "y".into()], ..wanted(1, 3) }, HOST, |port| port);
         let agents: Vec<_> = state.agents().map(|agent| (agent.name.clone(), agent.kind.clone())).collect();
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_how_much_memory_there_is() {
+    fn parses_total_memory_from_meminfo() {
         assert_eq!(memory_total_mib("MemTotal:       24689652 kB\nMemFree: 1 kB\n"), Some(24_110));
         assert_eq!(memory_total_mib(""), None);
     }

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_process_is_recognised_by_its_directory_and_stopped() {
+    async fn a_process_without_the_data_directory_is_not_recognised() {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let log = dir.path().join("log");
         let script = "echo up; exec sleep 600".to_owned();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_runs_from_its_start_to_its_end() {
+    fn a_process_counts_as_running_from_spawn_until_killed() {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let waits = ["-c".to_owned(), "kill -STOP $$; :".to_owned(), dir.path().display().to_string()];
         // The command line of a process appears in `/proc` only a moment after the process is spawned.
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_found_beside_this_one_first_and_missed_by_name() {
+    fn find_prefers_a_sibling_binary_and_names_a_missing_one() {
         let dirs = [
             tempfile::tempdir().expect("a temporary directory can be created"),
             tempfile::tempdir().expect("a temporary directory can be created"),

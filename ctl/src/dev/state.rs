@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remembers_every_instance_it_ever_had() {
+    fn the_state_accumulates_instance_ids() {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let kind = Kind::Agent { zone: "a".to_owned(), cpu_units: 1, memory_mib: 1 };
         let agent = Member { name: "agent-1".to_owned(), kind, pid: Some(7) };

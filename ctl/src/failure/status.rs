@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_refusal_has_its_exit_code() {
+    fn each_error_status_maps_to_its_exit_code() {
         let rows = [
             (refused(Code::NotFound, "ClusterNotFoundException", "Cluster not found."), Exit::Refused),
             (refused(Code::InvalidArgument, "InvalidParameterException", "no"), Exit::Refused),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn names_the_exception_and_the_remedy() {
+    fn a_failure_names_the_exception_and_has_a_hint() {
         let failure = from_status(&refused(
             Code::InvalidArgument,
             "InvalidParameterException",
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_of_another_domain_is_not_taken_for_ours() {
+    fn error_details_of_another_domain_are_ignored() {
         let details = ErrorDetails::with_error_info("ClusterNotFoundException", "example.com", []);
         let status = Status::with_error_details(Code::NotFound, "gone", details);
         let failure = from_status(&status);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_a_controller_was_sent() {
+    fn a_status_from_a_controller_counts_as_sent() {
         assert!(!was_not_sent(&Status::unavailable("no leader")));
     }
 }

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_entries_outlast_a_run_and_a_damaged_file_is_ignored() {
+    fn the_newest_entries_persist_and_a_damaged_file_is_ignored() {
         let home = tempfile::tempdir().unwrap();
         let entry = |id: &str| Entry {
             local_digest: id.to_owned(),

@@ -56,7 +56,7 @@ fn is_refused_by_aws_too(mistakes: &str) -> bool {
 
 /// `BERTH_TASK_DEFINITIONS` can name a directory with more task definitions, collected from public repositories.
 #[test]
-fn task_definitions_come_out_as_they_went_in() {
+fn task_definitions_round_trip() {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/task-definitions");
     let mut all = task_definitions(&own);
     assert!(all.len() >= 2, "the fixtures are there");
@@ -77,7 +77,7 @@ fn task_definitions_come_out_as_they_went_in() {
 }
 
 #[test]
-fn every_kind_of_member_survives() {
+fn every_kind_of_field_round_trips() {
     let document = json!({
         "serviceName": "web",
         "desiredCount": 0,
@@ -100,7 +100,7 @@ fn every_kind_of_member_survives() {
 }
 
 #[test]
-fn a_present_message_stays_present() {
+fn an_empty_nested_message_stays_present() {
     let document = json!({"family": "a", "volumes": [{"name": "v", "host": {}}]});
     let message: RegisterTaskDefinitionRequest =
         from_value(&document).expect("the document is a valid task definition");
@@ -109,7 +109,7 @@ fn a_present_message_stays_present() {
 }
 
 #[test]
-fn a_bare_list_tells_absent_from_empty() {
+fn a_bare_list_distinguishes_absent_from_empty() {
     let read = |document: &Value| {
         from_value::<UpdateServiceRequest>(document).expect("the document is a valid UpdateService request")
     };
@@ -122,7 +122,7 @@ fn a_bare_list_tells_absent_from_empty() {
 }
 
 #[test]
-fn times_are_written_as_people_read_them() {
+fn timestamps_are_written_as_rfc_3339() {
     let rows = [
         (json!("2024-11-25T13:56:42.500Z"), "2024-11-25T13:56:42.500Z"),
         (json!(1_732_543_002), "2024-11-25T13:56:42Z"),
@@ -136,7 +136,7 @@ fn times_are_written_as_people_read_them() {
 }
 
 #[test]
-fn whole_numbers_of_64_bits_are_numbers() {
+fn int64_values_are_written_as_json_numbers() {
     let task = Task { version: Some(9_007_199_254_740_993), ..Task::default() };
     let response = DescribeTasksResponse { tasks: vec![task], failures: Vec::new() };
     let value = to_value(&response);
@@ -145,7 +145,7 @@ fn whole_numbers_of_64_bits_are_numbers() {
 }
 
 #[test]
-fn members_come_in_the_order_of_the_schema() {
+fn fields_are_written_in_schema_order() {
     let event = ServiceEvent { message: Some("m".to_owned()), id: Some("i".to_owned()), created_at: None };
     assert_eq!(
         serde_json::to_string(&render(&event)).expect("the event serialises as JSON"),
@@ -154,7 +154,7 @@ fn members_come_in_the_order_of_the_schema() {
 }
 
 #[test]
-fn mistakes_are_all_named_with_a_way_out() {
+fn all_parse_errors_are_reported_with_a_suggestion() {
     let rows = [
         (json!({"famly": "web"}), "famly: unknown field; did you mean `family`?"),
         (

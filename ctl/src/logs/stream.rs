@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_resumed_log_begins_where_it_broke_off_and_repeats_nothing() {
+    async fn a_resumed_log_continues_without_duplicates() {
         let mut follower = follower(110_000);
         assert!(follower.is_new(&chunk("app", 100)) && follower.is_new(&chunk("sidecar", 103)));
         follower.resume();

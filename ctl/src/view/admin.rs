@@ -152,7 +152,7 @@ Last error: stack shop: "no leader""#;
     }
 
     #[test]
-    fn the_leader_stands_out() {
+    fn the_controller_table_shows_the_leader() {
         let controller = |id: &str, leader, reachable| Controller {
             controller_id: id.to_owned(),
             address: format!("{id}:7400"),

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_alarm_watches_is_one_line() {
+    fn an_alarm_condition_is_formatted_on_one_line() {
         let mut alarm = MetricAlarm {
             metric_name: Some("Errors".to_owned()),
             comparison_operator: Some("LessThanThreshold".to_owned()),

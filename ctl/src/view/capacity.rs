@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_says_what_the_group_does_about_its_tasks() {
+    fn progress_reports_how_a_group_scales_for_waiting_tasks() {
         let group = |waiting_tasks, starting_count, in_service_count, problem: &str| pb::Group {
             name: "pool".to_owned(),
             max_size: 2,

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_fills_its_column_and_what_is_missing_leaves_it_empty() {
+    fn the_maximum_fills_its_column_and_missing_points_leave_gaps() {
         let lines = columns(&[Some(0.0), Some(40.0), None, Some(80.0)], ["a", "b"], 7);
         assert_eq!(lines[0], "80 ┤   █");
         assert_eq!(lines[3], "40 ┤   █");
@@ -72,14 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_less_than_nothing_are_shown_as_well() {
+    fn empty_series_and_negative_values_are_drawn() {
         assert_eq!(columns(&[], ["a", "b"], 9).len(), HEIGHT + 1);
         let lines = columns(&[Some(-1.0), Some(1.0)], ["", ""], 2);
         assert_eq!((lines[0].as_str(), lines[7].as_str()), (" 1 ┤ █", "-1 ┤▁█"));
     }
 
     #[test]
-    fn figures_are_short() {
+    fn numbers_are_formatted_compactly() {
         let figures = [0.0, 0.123_45, 41.26, 1_234.5, 2_500_000.0, 100.0];
         assert_eq!(figures.map(number), ["0", "0.123", "41.3", "1234", "2.500e6", "100"]);
     }

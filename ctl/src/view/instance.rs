@@ -181,7 +181,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn an_instance_in_one_line() {
+    fn an_instance_is_rendered_as_one_row() {
         let resource = |name: &str, value| Resource {
             name: Some(name.to_owned()),
             integer_value: Some(value),

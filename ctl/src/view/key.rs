@@ -61,7 +61,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn a_key_is_shown_with_what_it_is_for() {
+    fn a_key_is_shown_with_its_description() {
         let key = AccessKey {
             access_key_id: "BKU1".into(),
             role: "admin".into(),

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_comes_first_and_what_nobody_said_is_left_open() {
+    fn the_busiest_comes_first_and_unreported_usage_is_a_dash() {
         let load = load(vec![task(1, "idle", Some(2.0)), task(2, "web", Some(128.0)), task(3, "web", None)]);
         let text = page("default", &load, None, Surface::default());
         let lines: Vec<&str> = text.lines().collect();

@@ -179,7 +179,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn it_is_told_where_requests_go_and_why_a_target_gets_none() {
+    fn details_show_the_rules_and_why_a_target_is_unhealthy() {
         let arn = "arn:aws:elasticloadbalancing:r:0:targetgroup/web/0123";
         let path = RuleCondition {
             field: Some("path-pattern".into()),

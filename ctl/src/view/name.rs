@@ -99,7 +99,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn a_name_is_shown_with_who_answers() {
+    fn a_name_is_shown_with_the_health_of_its_instances() {
         let instance = |id: &str, is_ill| NamedInstance {
             id: id.into(),
             address: "10.0.0.1".into(),

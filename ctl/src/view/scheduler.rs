@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_counted_in_one_line() {
+    fn rejections_are_counted_on_one_line() {
         let group = |reason: &str, instances| RefusalGroup { reason: reason.to_owned(), instances };
         let all = [group("memory", 5), group("port 8080 taken", 2)];
         assert_eq!(groups(&all), "5 instances: memory; 2: port 8080 taken");

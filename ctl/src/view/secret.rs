@@ -54,7 +54,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn a_deleted_secret_says_so() {
+    fn a_deleted_secret_is_shown_as_deleted() {
         let secret = SecretListEntry {
             name: Some("db".into()),
             deleted_date: Some(prost_types::Timestamp::default()),

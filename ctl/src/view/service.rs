@@ -200,7 +200,7 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn a_service_in_one_line() {
+    fn a_service_is_rendered_as_one_row() {
         let time = prost_types::Timestamp { seconds: 1_000, nanos: 0 };
         let deployment = Deployment {
             status: Some("PRIMARY".to_owned()),

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn phases_are_told_in_seconds() {
+    fn phase_durations_are_shown_in_seconds() {
         let at = |seconds, nanos| Some(prost_types::Timestamp { seconds, nanos });
         let phase = |name: &str, from, to| DeploymentPhase {
             name: Some(name.to_owned()),

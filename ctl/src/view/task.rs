@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_in_one_line() {
+    fn a_task_is_rendered_as_one_row() {
         let expected = "\
 TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PORTS                   AGE
 0123456789ab  web      web:7            RUNNING  HEALTHY  fedcba987654  a     8080->80, 5353->53/udp  3m
@@ -228,7 +228,7 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
     }
 
     #[test]
-    fn eighty_columns_keep_what_matters_most() {
+    fn a_narrow_terminal_keeps_the_most_important_columns() {
         let surface = Surface { width: Some(80), ..Surface::default() };
         let text = table(&[task()], 1_180_000).render(surface);
         let header = text.lines().next().expect("the table has a header");
@@ -236,7 +236,7 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
     }
 
     #[test]
-    fn a_stopped_task_says_how_it_ended() {
+    fn a_stopped_task_shows_its_exit_code() {
         let mut task = task();
         task.last_status = Some("STOPPED".to_owned());
         task.containers[0].exit_code = Some(137);
@@ -244,7 +244,7 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
     }
 
     #[test]
-    fn a_lost_task_says_so() {
+    fn a_lost_task_is_marked_as_lost() {
         let connectivity_at = Some(prost_types::Timestamp { seconds: 0, nanos: 0 });
         let lost = Task { connectivity: Some(Connectivity::Disconnected.into()), connectivity_at, ..task() };
         assert!(table(std::slice::from_ref(&lost), 0).render(Surface::default()).contains("RUNNING (lost)"));

@@ -82,14 +82,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_a_core_is_512_units_however_long_it_was_watched() {
+    fn half_a_core_is_512_units_for_any_sample_period() {
         let sample = |period_ms, cpu_us| UsageSample { period_ms, cpu_us, ..Default::default() };
         assert_eq!(cpu_units(&[sample(5_000, 2_500_000), sample(1_000, 500_000)]), 512);
         assert_eq!(cpu_units(&[]), 0);
     }
 
     #[test]
-    fn a_pull_says_how_far_it_is() {
+    fn a_pull_shows_its_progress() {
         let pull = |layers, layers_done, bytes, total_bytes| ImagePull {
             image: "app:1".to_owned(),
             layers,

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn stable_is_one_deployment_with_all_its_tasks() {
+    fn a_service_is_stable_with_one_deployment_and_all_tasks_running() {
         let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
         let old = deployment("ecs-svc/1", "ACTIVE", "web:1");
         let mut watch = Watch::default();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_deployment_that_was_rolled_back_before_the_first_look_fails() {
+    fn a_forced_deployment_rolled_back_before_the_first_poll_fails() {
         let mut forced = deployment("ecs-svc/2", "PRIMARY", "web:1");
         forced.created_at = Some(prost_types::Timestamp { seconds: 200, nanos: 0 });
         let mut watch = Watch { wanted: Some(forced), ..Watch::default() };
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn stable_on_the_old_revision_is_a_failure_of_the_new_one() {
+    fn stabilising_on_the_old_revision_fails_the_wait() {
         let mut watch = Watch::default();
         let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
         assert_eq!(watch.judge(&service(1, vec![new])), Verdict::Waiting);
@@ -408,14 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_is_deleted_meanwhile_fails() {
+    fn deleting_the_service_fails_the_wait() {
         let mut gone = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
         gone.status = Some("DRAINING".to_owned());
         assert!(matches!(Watch::default().judge(&gone), Verdict::Failed(_)));
     }
 
     #[test]
-    fn events_are_shown_once_and_only_those_of_this_deployment() {
+    fn only_events_of_this_deployment_are_shown_and_only_once() {
         let event = |id: &str, seconds| ServiceEvent {
             id: Some(id.to_owned()),
             created_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn says_how_far_it_is() {
+    fn the_progress_line_shows_task_counts_and_the_deployment() {
         let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
         let old = deployment("ecs-svc/1", "ACTIVE", "web:1");
         assert_eq!(

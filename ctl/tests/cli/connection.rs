@@ -23,7 +23,7 @@ fn clusters() -> Vec<Cluster> {
 }
 
 #[tokio::test]
-async fn init_makes_what_a_controller_and_its_users_need_and_can_be_repeated() {
+async fn init_creates_working_credentials_and_is_idempotent() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
     let before = std::fs::read(stage.home.path().join("admin.json")).expect("init wrote admin.json");
     let again = stage.berth("init").await;
@@ -40,7 +40,7 @@ prod     ACTIVE  3          2         7        0
 }
 
 #[tokio::test]
-async fn nobody_at_the_endpoint_is_code_3_and_names_the_remedy() {
+async fn an_unreachable_endpoint_exits_with_3_and_prints_a_hint() {
     let home = tempfile::tempdir().expect("a temporary directory is created");
     let ran = run_in(home.path(), "--endpoints 127.0.0.1:1 cluster list").await;
     assert_eq!(ran.code, 3);
@@ -60,21 +60,21 @@ async fn nobody_at_the_endpoint_is_code_3_and_names_the_remedy() {
 }
 
 #[tokio::test]
-async fn the_next_controller_is_asked_when_one_is_away() {
+async fn the_next_controller_is_tried_when_one_is_unreachable() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
     let ran = stage.berth(&format!("--endpoints 127.0.0.1:1,{} cluster list -o name", stage.address)).await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "default\nprod\n"), "{}", ran.stderr);
 }
 
 #[tokio::test]
-async fn a_read_outlives_an_election() {
+async fn a_read_is_retried_during_an_election() {
     let script = Script { clusters: clusters(), unavailable: AtomicUsize::new(3), ..Script::default() };
     let ran = Stage::new(script).await.berth("cluster list -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "default\nprod\n"), "{}", ran.stderr);
 }
 
 #[tokio::test]
-async fn a_wrong_key_is_code_3() {
+async fn a_wrong_key_exits_with_3() {
     let stage = Stage::new(Script::default()).await;
     let ran = crate::berth(stage.home.path())
         .args(["cluster", "list"])
@@ -89,7 +89,7 @@ async fn a_wrong_key_is_code_3() {
 }
 
 #[tokio::test]
-async fn another_clusters_certificate_is_code_3() {
+async fn a_certificate_from_another_ca_exits_with_3() {
     let stage = Stage::new(Script::default()).await;
     let other = tempfile::tempdir().expect("a temporary directory is created");
     let made = run_in(other.path(), &format!("init --endpoint {}", stage.address)).await;
@@ -100,7 +100,7 @@ async fn another_clusters_certificate_is_code_3() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_code_1_with_exception_and_remedy() {
+async fn a_rejected_request_exits_with_1_and_prints_the_exception_and_a_hint() {
     let refusal = Some((Code::NotFound, "ClusterNotFoundException", "Cluster not found."));
     let ran = Stage::new(Script { refusal, ..Script::default() }).await.berth("service delete web").await;
     assert_eq!(ran.code, 1);
@@ -112,7 +112,7 @@ async fn a_refusal_is_code_1_with_exception_and_remedy() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_code_1_and_what_was_found_is_shown() {
+async fn describe_prints_existing_clusters_and_exits_with_1_for_missing_ones() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
     let ran = stage.berth("cluster describe prod staging -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (1, "prod\n"));
@@ -123,7 +123,7 @@ async fn what_is_missing_is_code_1_and_what_was_found_is_shown() {
 }
 
 #[tokio::test]
-async fn profiles_are_made_chosen_and_removed() {
+async fn profiles_can_be_created_selected_and_removed() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
     let made = stage.berth("profile set far --endpoint 127.0.0.1:1 --use").await;
     assert_eq!(made.code, 0, "{}", made.stderr);

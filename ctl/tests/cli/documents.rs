@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::{Script, Stage, berth};
 
 #[tokio::test]
-async fn a_registered_file_comes_back_as_json() {
+async fn a_task_definition_registered_from_a_file_is_printed_as_json() {
     let stage = Stage::new(Script::default()).await;
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/task-definitions/web.json");
     let ran = stage.berth(&format!("td register -f {file} --image app=web:v43 -o json")).await;
@@ -24,7 +24,7 @@ async fn a_registered_file_comes_back_as_json() {
 }
 
 #[tokio::test]
-async fn yaml_is_read_from_standard_input_and_a_mistake_is_code_2() {
+async fn invalid_yaml_on_standard_input_exits_with_2() {
     use tokio::io::AsyncWriteExt as _;
     let stage = Stage::new(Script::default()).await;
     let mut child = berth(stage.home.path())
@@ -48,7 +48,7 @@ async fn yaml_is_read_from_standard_input_and_a_mistake_is_code_2() {
 }
 
 #[tokio::test]
-async fn documents_are_json_or_yaml() {
+async fn responses_are_printed_as_json_or_yaml() {
     let stage = Stage::new(Script::default()).await;
     let ran = stage.berth("cluster create prod -o json").await;
     let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");
@@ -61,7 +61,7 @@ async fn documents_are_json_or_yaml() {
 }
 
 #[tokio::test]
-async fn a_closed_pipe_ends_it_without_a_word() {
+async fn a_closed_output_pipe_ends_the_command_silently() {
     let cluster = |number: usize| Cluster {
         cluster_name: Some(format!("cluster-{number}")),
         cluster_arn: Some(format!("arn:aws:ecs:us-east-1:000000000000:cluster/cluster-{number}")),
@@ -81,7 +81,7 @@ async fn a_closed_pipe_ends_it_without_a_word() {
 }
 
 #[tokio::test]
-async fn every_shell_gets_its_completion() {
+async fn completions_are_generated_for_bash_zsh_and_fish() {
     let home = tempfile::tempdir().expect("a temporary directory is created");
     for (shell, sign) in
         [("bash", "complete -F _berth"), ("zsh", "#compdef berth"), ("fish", "complete -c berth")]
@@ -93,7 +93,7 @@ async fn every_shell_gets_its_completion() {
 }
 
 #[tokio::test]
-async fn help_names_the_exit_codes() {
+async fn help_lists_the_exit_codes() {
     let home = tempfile::tempdir().expect("a temporary directory is created");
     let ran = crate::run_in(home.path(), "--help").await;
     assert_eq!(ran.code, 0);

@@ -43,7 +43,7 @@ fn ran(status: &str, exit_code: Option<i32>) -> Script {
 }
 
 #[tokio::test]
-async fn run_prints_the_output_and_exits_as_the_container_does() {
+async fn run_prints_the_output_and_returns_the_container_exit_code() {
     let script = ran("STOPPED", Some(3));
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
@@ -61,7 +61,7 @@ async fn run_prints_the_output_and_exits_as_the_container_does() {
 }
 
 #[tokio::test]
-async fn run_registers_an_image_once() {
+async fn run_registers_one_task_definition_per_image() {
     let script = ran("STOPPED", Some(0));
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
@@ -74,7 +74,7 @@ async fn run_registers_an_image_once() {
 }
 
 #[tokio::test]
-async fn a_task_that_cannot_start_is_code_5() {
+async fn a_task_that_cannot_start_exits_with_5() {
     let mut script = ran("STOPPED", None);
     script.tasks.remove(2);
     let ran = Stage::new(script).await.berth("run --image alpine").await;
@@ -83,7 +83,7 @@ async fn a_task_that_cannot_start_is_code_5() {
 }
 
 #[tokio::test]
-async fn ps_finds_tasks_by_the_beginning_of_their_id() {
+async fn tasks_are_listed_and_found_by_id_prefix() {
     let stage = Stage::new(Script { tasks: [task("RUNNING", None)].into(), ..Script::default() }).await;
     let listed = stage.berth("ps -o name").await;
     assert_eq!(listed.stdout, format!("{ID}\n"));
@@ -95,7 +95,7 @@ async fn ps_finds_tasks_by_the_beginning_of_their_id() {
 }
 
 #[tokio::test]
-async fn logs_are_lines_with_their_origin_when_there_are_several() {
+async fn log_lines_of_a_service_are_prefixed_with_task_and_container() {
     let log = vec![chunk(LogSource::Stdout, "one\ntwo\n"), chunk(LogSource::Stderr, "bad\n")];
     let stage = Stage::new(Script { tasks: [task("RUNNING", None)].into(), log, ..Script::default() }).await;
     let ran = stage.berth(&format!("logs {ID}")).await;

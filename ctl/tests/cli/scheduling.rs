@@ -32,7 +32,7 @@ fn task(last_status: &str) -> Task {
 }
 
 #[tokio::test]
-async fn a_queued_run_says_how_it_waits() {
+async fn a_queued_run_sends_its_priority_and_timeout() {
     let script = Script { tasks: [vec![task("PROVISIONING")]].into(), ..Script::default() };
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
@@ -45,7 +45,7 @@ async fn a_queued_run_says_how_it_waits() {
 }
 
 #[tokio::test]
-async fn a_priority_is_one_in_a_queue() {
+async fn priority_and_queue_timeout_require_the_queue_flag() {
     let stage = Stage::new(Script::default()).await;
     for line in ["task run batch --priority 5", "run batch --queue-timeout 10m"] {
         let ran = stage.berth(line).await;
@@ -55,7 +55,7 @@ async fn a_priority_is_one_in_a_queue() {
 }
 
 #[tokio::test]
-async fn a_described_task_says_why_it_is_where_it_is() {
+async fn task_describe_shows_the_placement_reason_and_priority() {
     let summary = "2 of 3 instances were eligible (excluded: 1: memory).";
     let decision = PlacementDecision { summary: Some(summary.to_owned()), ..PlacementDecision::default() };
     let queue = QueueStatus { priority: Some(7), expires_at: None };
@@ -66,7 +66,7 @@ async fn a_described_task_says_why_it_is_where_it_is() {
 }
 
 #[tokio::test]
-async fn explanations_name_every_instance() {
+async fn explain_shows_a_verdict_for_every_instance() {
     let refused = Reason { reason: "RESOURCE:CPU".to_owned(), detail: "cpu 512 needed, 300 free".to_owned() };
     let verdict = |number, reasons| Verdict {
         container_instance_arn: instance(number),
@@ -97,7 +97,7 @@ async fn explanations_name_every_instance() {
 }
 
 #[tokio::test]
-async fn a_drain_shows_what_it_waits_for() {
+async fn a_drain_shows_the_tasks_that_block_it() {
     let blocker = Blocker {
         task_arn: task("RUNNING").task_arn().to_owned(),
         service: "web".to_owned(),
@@ -121,7 +121,7 @@ async fn a_drain_shows_what_it_waits_for() {
 }
 
 #[tokio::test]
-async fn an_interruption_begins_and_ends() {
+async fn an_interruption_can_be_started_and_ended() {
     let script = scripted(Answers::default());
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
@@ -133,7 +133,7 @@ async fn an_interruption_begins_and_ends() {
 }
 
 #[tokio::test]
-async fn a_dry_run_shows_moves_and_what_is_held_back() {
+async fn a_rebalance_dry_run_shows_moves_and_skipped_services() {
     let one = Move {
         service: "web".to_owned(),
         task_arn: task("RUNNING").task_arn().to_owned(),
@@ -176,7 +176,7 @@ fn deployment(
 }
 
 #[tokio::test]
-async fn a_pause_is_decided_and_only_a_pause() {
+async fn continue_works_only_on_a_paused_deployment() {
     let waits =
         deployment(ServiceDeploymentStatus::InProgress, Some(DeploymentLifecycleHookStatus::AwaitingAction));
     let script = scripted(Answers { deployments: vec![waits], ..Answers::default() });
@@ -198,7 +198,7 @@ async fn a_pause_is_decided_and_only_a_pause() {
 }
 
 #[tokio::test]
-async fn deployments_are_listed_and_one_under_way_is_undone() {
+async fn a_deployment_in_progress_is_listed_and_can_be_rolled_back() {
     let under_way = deployment(ServiceDeploymentStatus::InProgress, None);
     let script = scripted(Answers { deployments: vec![under_way], ..Answers::default() });
     let calls = script.calls.clone();

@@ -43,7 +43,7 @@ fn script(services: Vec<Service>) -> Script {
 }
 
 #[tokio::test]
-async fn a_wait_shows_how_far_it_is_and_what_happens() {
+async fn a_wait_prints_progress_and_service_events() {
     let stage = Stage::new(script(vec![service(0), service(1), service(1), service(2)])).await;
     let ran = stage.berth("service wait web --timeout 30s").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (0, ""), "{}", ran.stderr);
@@ -57,7 +57,7 @@ web: 1/2 running, 1 pending
 }
 
 #[tokio::test]
-async fn a_wait_that_takes_too_long_is_code_4() {
+async fn a_wait_that_times_out_exits_with_4() {
     let ran = Stage::new(script(vec![service(1)])).await.berth("service wait web --timeout 300ms").await;
     assert_eq!(ran.code, 4, "{}", ran.stderr);
     assert!(
@@ -67,7 +67,7 @@ async fn a_wait_that_takes_too_long_is_code_4() {
 }
 
 #[tokio::test]
-async fn a_failed_deployment_is_code_5() {
+async fn a_failed_deployment_exits_with_5() {
     let mut failed = service(0);
     failed.deployments[0].rollout_state = Some(DeploymentRolloutState::Failed.into());
     failed.deployments[0].rollout_state_reason =
@@ -80,7 +80,7 @@ async fn a_failed_deployment_is_code_5() {
 }
 
 #[tokio::test]
-async fn scale_sends_the_count_and_waits_when_asked_to() {
+async fn scale_sends_the_count_and_waits_with_the_wait_flag() {
     let script = script(vec![service(1), service(2)]);
     let calls = script.calls.clone();
     let ran = Stage::new(script).await.berth("service scale web 2 --wait -q -o name").await;
@@ -89,7 +89,7 @@ async fn scale_sends_the_count_and_waits_when_asked_to() {
 }
 
 #[tokio::test]
-async fn events_are_lines_for_people_and_records_for_programs() {
+async fn events_are_printed_as_text_lines_or_json_records() {
     let event = Event {
         time: time(3_661),
         revision: 5,

@@ -72,7 +72,7 @@ fn a_join_is_retried_unless_it_is_a_usage_error() {
 }
 
 #[test]
-fn user_data_of_each_format_comes_between_the_preparation_and_the_join() {
+fn user_data_in_any_format_runs_between_preparation_and_join() {
     let part = |kind: &str, content: &str| (kind.to_owned(), content.to_owned());
     let shell = "#!/bin/sh\necho 'MIME-Version: 1.0'\r\n--\n";
     let mime = "Content-Type: multipart/mixed; boundary=\"//\"\r\nMIME-Version: 1.0\r\n\r\n\

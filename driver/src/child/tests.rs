@@ -23,7 +23,7 @@ fn is_running(pid: &str) -> bool {
 }
 
 #[tokio::test]
-async fn only_the_end_of_a_flood_is_retained() {
+async fn only_the_end_of_a_large_output_is_retained() {
     let script = "head -c 9000000 /dev/zero; echo end; head -c 99999 /dev/zero >&2; echo why >&2; exit 2";
     let output = run(&mut shell(script), &vec![0; 1 << 20], LONG).await.unwrap();
     assert!(output.is_truncated && output.stdout.len() == STDOUT_BYTES && output.stdout.ends_with(b"end\n"));

@@ -90,7 +90,7 @@ mod tests {
     const PAGE: &str = r#"{"machines":[{"id":"1","token":"i-1","state":"running","tags":{"berth:cluster":"c"}}],"nextToken":"n"}"#;
 
     #[test]
-    fn only_an_explicit_list_is_a_list() {
+    fn a_reply_without_a_valid_machine_list_is_not_an_empty_list() {
         for text in
             ["{}", "{\"machines\":null}", "{\n\"machines\": []\n}", "{\"machines\":[],\"error\":\"no\"}"]
         {

@@ -10,7 +10,7 @@ fn script(text: &str) -> Driver {
 }
 
 #[tokio::test]
-async fn list_follows_pages_and_fails_as_a_whole() {
+async fn list_follows_pages_and_fails_if_any_page_fails() {
     let pages = |last: &str| {
         script(&format!(
             r#"machine() {{ echo '{{"id":"'$1'","token":"'$1'","state":"running","tags":{{"berth:cluster":"c"}}}}'; }}
@@ -35,7 +35,7 @@ async fn list_follows_pages_and_fails_as_a_whole() {
 }
 
 #[tokio::test]
-async fn errors_have_their_code_and_not_the_join_token() {
+async fn errors_retain_their_code_and_omit_the_join_token() {
     let join = Join { token: "BKJsecret".to_owned(), ..Join::default() };
     let request = Create { token: "i-1".to_owned(), join, ..Create::default() };
     let quota =

@@ -204,7 +204,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tags_stay_text_and_partial_output_is_no_domain(
+        fn arbitrary_tags_round_trip_and_partial_output_yields_no_domain(
             tags in prop::collection::btree_map("(?s).{0,8}", "(?s).{0,8}|</berth:machine>|\n</domain>\n|&amp;", 0..4),
             cut in any::<prop::sample::Index>(),
         ) {

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_is_named() {
+    fn invalid_settings_are_rejected_with_a_reason() {
         let check = |images: &str, rest: &str| {
             let text = format!(
                 "images = [{images}]\nshapes.s = {{ cpu = 1, memory_mib = 512, arch = 'x86_64' }}\n{rest}"

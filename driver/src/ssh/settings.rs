@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named() {
+    fn invalid_settings_are_rejected_with_a_reason() {
         let rows = [
             ("machines = {}", "1 to 256 machines"),
             ("machines.a.shape = 'big'", "machine a: shape must"),

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_follows_what_people_send() {
+    fn a_service_scales_on_a_custom_metric() {
         let stat = watch::MetricStat {
             metric: Some(Watched::new("Shop", "Orders", []).to_message()),
             period: Some(60),

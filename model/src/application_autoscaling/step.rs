@@ -191,7 +191,7 @@ mod tests {
     const BELOW: f64 = f64::NEG_INFINITY;
 
     #[test]
-    fn steps_go_as_far_as_the_guide_says() {
+    fn percentage_steps_match_the_example_in_the_aws_guide() {
         let out = steps(Adjustment::Percent, &[(0.0, 10.0, 0), (10.0, 20.0, 10), (20.0, ABOVE, 30)]);
         let back = steps(Adjustment::Percent, &[(-10.0, 0.0, 0), (-20.0, -10.0, -10), (BELOW, -20.0, -30)]);
         // Each row: the policy, the current capacity, the metric value, the expected capacity.
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_exact_added_or_at_least_so_many() {
+    fn adjustment_types_and_the_minimum_magnitude_are_applied() {
         let all = |kind, adjustment| steps(kind, &[(0.0, ABOVE, adjustment)]);
         assert_eq!(all(Adjustment::Exact, 5).apply(3, 1.0), 5);
         assert_eq!(all(Adjustment::Change, 5).apply(3, 1.0), 8);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_step_or_two_is_refused() {
+    fn invalid_step_intervals_are_rejected() {
         let step = |lower, upper| Step { lower, upper, adjustment: 1 };
         let rows = [
             (vec![], Mistake::None),

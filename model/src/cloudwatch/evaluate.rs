@@ -164,7 +164,7 @@ mod tests {
     /// The examples in the CloudWatch user guide, and cases that follow from its rule. The newest data point is on the
     /// right: `0` is within the threshold, `X` is breaching and `-` is missing.
     #[test]
-    fn an_alarm_is_as_the_guide_says() {
+    fn alarm_states_match_the_user_guide() {
         use super::AlarmState::{Alarm, InsufficientData, Ok};
         // The alarm's previous state. As an expected result, it means that the state does not change.
         const KEEP: AlarmState = InsufficientData;
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_at_the_threshold_is_past_it_where_that_is_said() {
+    fn only_inclusive_comparisons_breach_at_the_threshold() {
         let at = [Comparison::AtLeast, Comparison::Above, Comparison::Below, Comparison::AtMost];
         assert_eq!(at.map(|comparison| comparison.holds(5.0, 5.0)), [true, false, false, true]);
     }

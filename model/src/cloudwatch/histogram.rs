@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_right_to_a_tenth() {
+    fn percentiles_are_accurate_to_ten_percent() {
         let mut spread = Spread::default();
         for millis in 1..=1_000 {
             spread.add(&Spread(BTreeMap::from([(latency::bucket(millis * 1_000), 1.0)])));

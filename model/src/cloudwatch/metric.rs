@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statistic_is_spelled_as_it_was_read() {
+    fn statistics_round_trip_through_their_names() {
         for text in ["Average", "SampleCount", "p99", "p99.9", "p99.99", "p0", "p100", "p50.05"] {
             assert_eq!(text.parse::<Statistic>().unwrap().to_string(), text);
         }

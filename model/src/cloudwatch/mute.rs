@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_read_as_clients_write_them() {
+    fn iso_8601_durations_are_parsed() {
         let rows = [
             ("PT1M", Some(1)),
             ("P15D", Some(15 * 1_440)),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_mutes_from_its_time_on_for_as_long_as_it_says() {
+    fn a_rule_mutes_from_its_scheduled_time_for_its_duration() {
         let time = |text: &str| Timestamp::from_message(&text.parse().unwrap());
         let rule = |expression: &str, timezone: &str, duration: &str| MuteRule {
             name: "night".into(),

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_hold_by_the_states_of_their_alarms() {
+    fn rules_are_evaluated_from_alarm_states() {
         let scope = Scope::default();
         let state = |name: &str| match name {
             "bad" => Some(AlarmState::Alarm),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rules_are_rejected() {
         let deep = format!("{}TRUE{}", "(".repeat(1_000), ")".repeat(1_000));
         let elsewhere = "ALARM(arn:aws:cloudwatch:eu-west-1:000000000000:alarm:a)";
         let wrong = ["", "ALARM", "ALARM()", "ALARM(a", "ALARM(\"a)", "TRUE TRUE", "ANDY", "TRUE AND"];

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_finds_what_it_names() {
+    fn search_expressions_match_the_right_metrics() {
         let metric =
             Metric::new("AWS/ECS", "CPUUtilization", [("ClusterName", "prod"), ("ServiceName", "web")]);
         let rows = [

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arn_is_of_the_region_and_the_account_that_it_names() {
+    fn arns_of_another_region_or_account_are_rejected() {
         let rows = [
             ("web", Ok(())),
             ("arn:aws:ecs:us-east-1:000000000000:service/c/web", Ok(())),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn container_arns_differ_by_name_and_stay_the_same() {
+    fn container_arns_are_stable_and_differ_by_name() {
         let scope = Scope::default();
         let cluster = ClusterName::new("c");
         let web = scope.container(&cluster, TaskId::new(7), "web");

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_field_counts_only_when_it_is_used() {
+    fn a_new_field_changes_the_digest_only_when_it_is_set() {
         let new = || New { name: "a".into(), ..New::default() };
         assert_eq!(digest(&Old { name: "a".into() }), digest(&new()));
         let different = [

@@ -110,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_digest_is_read_as_it_was_written(short: [u8; 32], long in prop::collection::vec(any::<u8>(), 64)) {
+        fn a_digest_round_trips_through_text(short: [u8; 32], long in prop::collection::vec(any::<u8>(), 64)) {
             for (algorithm, hash) in [(Algorithm::Sha256, &short[..]), (Algorithm::Sha512, &long[..])] {
                 let digest = Digest::new(algorithm, hash);
                 prop_assert_eq!(digest.algorithm(), algorithm);

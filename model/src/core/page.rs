@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_join_to_the_whole_list_in_either_order() {
+    fn pages_concatenate_to_the_whole_list_in_either_order() {
         let words: Vec<String> = ["d", "a", "c", "e", "b"].map(str::to_owned).to_vec();
         for (order, expected) in [(Order::Ascending, "abcde"), (Order::Descending, "edcba")] {
             let (mut token, mut seen) = (None::<String>, String::new());
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_although_its_last_entry_is_gone() {
+    fn a_token_stays_valid_after_its_entry_is_deleted() {
         let first = parse(None, Some(2), 100).expect("the pagination parameters are valid").cut(
             ["a", "b", "c", "d"],
             Order::Ascending,
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_taken_looks_at_one_entry_more_than_it_has() {
+    fn take_reads_at_most_one_entry_beyond_the_page() {
         let words = ["a", "b", "c", "d", "e"];
         let looked_at = std::cell::Cell::new(0);
         let after = |last: Option<String>| {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_limits_and_tokens_that_it_never_gave() {
+    fn rejects_invalid_page_sizes_and_tokens() {
         let rows =
             [(None, Some(0)), (None, Some(101)), (None, Some(-1)), (Some("xyz"), None), (Some("abc"), None)];
         for (token, max_results) in rows {

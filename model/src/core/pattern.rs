@@ -52,14 +52,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn matching_agrees_with_the_definition(text in "[aé*]{0,6}", pattern in "[aé*?]{0,6}") {
+        fn matching_agrees_with_a_naive_implementation(text in "[aé*]{0,6}", pattern in "[aé*?]{0,6}") {
             let chars = |text: &str| text.chars().collect::<Vec<_>>();
             proptest::prop_assert_eq!(is_like(&text, &pattern), by_definition(&chars(&text), &chars(&pattern)));
         }
     }
 
     #[test]
-    fn a_pattern_has_signs_for_any_text_and_any_character() {
+    fn wildcards_match_any_text_and_any_character() {
         let rows = [
             ("us-east-1a", "us-east-1a", true),
             ("us-east-1a", "us-*a", true),

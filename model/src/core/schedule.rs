@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn times_come_as_the_clocks_of_their_zone_say() {
+    fn occurrences_follow_the_schedule_and_its_time_zone() {
         // Columns: the schedule, its time zone, a time, and the expected next occurrence after that time.
         let rows = [
             ("cron(0 6 * * ? *)", "Europe/Berlin", "2027-01-05T00:00:00Z", "2027-01-05T05:00:00Z"),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused_with_its_cause() {
+    fn invalid_schedules_are_rejected_with_the_cause() {
         let rows = [
             ("every day", "", "is not a valid schedule"),
             ("cron(0 6 * * ?)", "", "it has 5"),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_never_comes_has_no_next_occurrence() {
+    fn an_unreachable_date_has_no_next_occurrence() {
         for text in ["cron(0 0 30 2 ? *)", "cron(0 0 1 1 ? 2200)", "at(+262142-12-31T23:59:59)"] {
             let schedule = Schedule::parse(text, "America/New_York").unwrap();
             assert_eq!(schedule.next(time("2027-01-01T00:00:00Z"), Timestamp::default()), None, "{text}");

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_applies_to_the_result_of_an_update() {
+    fn the_tag_limit_applies_to_the_result_of_an_update() {
         let full = (0..TAGS_PER_RESOURCE).map(|key| (key.to_string(), String::new())).collect();
         let put = |key: &str| BTreeMap::from([(key.to_owned(), "new".to_owned())]);
         let too_many = |count: usize| ApiError::invalid(count.to_string());

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_millisecond_is_kept_in_order_and_in_no_more_room_when_it_may_be_missing() {
+    fn timestamps_round_trip_in_order_and_an_option_adds_no_size() {
         let points = [i64::MIN + 1, -1, 0, 1, 1_700_000_000_000, i64::MAX];
         let stamps = points.map(Timestamp::from_unix_ms);
         assert_eq!(stamps.map(Timestamp::unix_ms), points);

@@ -21,7 +21,7 @@ mod secrets;
 mod services;
 
 #[test]
-fn a_clock_that_is_put_back_does_not_make_the_state_younger() {
+fn the_newest_time_does_not_go_back_with_the_clock() {
     let mut machine = Machine::new();
     let (start, later) = (machine.now, machine.now.plus(Duration::from_secs(3_600)));
     for (now, name) in [(later, "a"), (start, "b")] {
@@ -41,7 +41,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_commands_keep_the_invariants(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
+    fn any_command_sequence_preserves_the_invariants(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
         let mut machine = Machine::new();
         machine.log = Some(Vec::new());
         for seed in seeds {

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_is_a_zone() {
+    fn default_subnet_ids_become_a_zone_constraint() {
         let (one, other) = (id("subnet", "eu-west-1a"), id("subnet", "rack 1"));
         assert_eq!(one, "subnet-be27be65752d776573742d3161");
         let expression = constraint_of(&[&one, &other]).expect("default subnets produce a constraint");

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_ids_are_those_of_aws() {
+    fn zone_names_and_ids_match_those_of_aws() {
         assert_eq!(letter("us-east-1c", "us-east-1"), Some('c'));
         for other in ["us-east-1", "us-east-12", "us-east-1ab", "eu-west-1a", "a"] {
             assert_eq!(letter(other, "us-east-1"), None, "{other}");

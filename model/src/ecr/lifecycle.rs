@@ -224,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wildcards_match_as_in_other_patterns(tag in "[ab]{0,6}", pattern in "[ab*]{0,6}") {
+        fn wildcard_matching_agrees_with_the_core_pattern_matcher(tag in "[ab]{0,6}", pattern in "[ab*]{0,6}") {
             prop_assert_eq!(matches(&tag, &pattern), crate::core::pattern::is_like(&tag, &pattern));
         }
     }

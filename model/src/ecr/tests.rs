@@ -126,7 +126,7 @@ fn define(machine: &mut Machine, revision: u32, reference: &str) -> TaskDefiniti
 }
 
 #[test]
-fn the_preview_expires_what_the_user_guide_says() {
+fn the_preview_matches_the_examples_of_the_user_guide() {
     let mut machine = machine();
     for (number, tag) in
         [(1, Some("prod-1")), (2, Some("dev-1")), (3, Some("dev-2")), (4, None), (5, Some("dev-3"))]
@@ -159,7 +159,7 @@ fn the_preview_expires_what_the_user_guide_says() {
 }
 
 #[test]
-fn an_index_keeps_its_images_and_an_image_its_signature() {
+fn an_index_retains_its_images_and_an_image_retains_its_signature() {
     let mut machine = machine();
     push(&mut machine, 1, None);
     push(&mut machine, 2, None);
@@ -232,7 +232,7 @@ fn a_rollback_keeps_the_image_of_an_earlier_revision() {
 }
 
 #[test]
-fn a_plan_that_was_overtaken_removes_nothing() {
+fn a_stale_collection_plan_removes_nothing() {
     let mut machine = machine();
     (1..=3).for_each(|number| push(&mut machine, number, None));
     (150..=151).for_each(|layer| upload(&mut machine, layer));
@@ -311,7 +311,7 @@ fn only_names_of_this_registry_resolve() {
 
 proptest! {
     #[test]
-    fn whatever_happens_every_tag_and_image_is_complete(
+    fn every_tag_and_image_is_complete_after_any_commands(
         steps in prop::collection::vec((0..6u8, 0..6u8, 0..6u8), 0..40),
     ) {
         let mut machine = machine();

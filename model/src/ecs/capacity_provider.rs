@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_constraint_of_a_provider_names_one() {
+    fn only_a_provider_constraint_confines_a_task_to_a_provider() {
         let rules = |constraint| PlacementRules { constraints: vec![constraint], strategy: Vec::new() };
         assert_eq!(required_by(&rules(constraint("pool"))), Some("pool"));
         assert!(CONSTRAINT_PREFIX.contains(ATTRIBUTE));

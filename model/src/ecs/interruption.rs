@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn hours_are_two_times_of_a_day() {
+    fn hours_must_be_two_different_times_of_day() {
         for text in
             ["", "20:00", "20:00-", "20:00-20:00", "24:00-06:00", "8:00-9:00", "20:00-06:60", "+8:00-09:00"]
         {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interruption_is_read_as_it_was_written() {
+    fn an_interruption_round_trips_through_its_attribute() {
         let mut instance = fixture::instance(1, "here", 1024, 1024);
         assert_eq!(Interruption::of(&instance), None);
         for by_hours in [false, true] {

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn names_everything_that_is_in_the_way() {
+    fn reports_every_shortage() {
         let capacity = Capacity {
             cpu_units: 1024,
             memory_mib: 512,
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_is_counted_where_an_instance_says_how_much_it_has() {
+    fn disk_is_checked_only_if_the_instance_reports_its_size() {
         let needed = Requirements { disk_mib: 60, ..Requirements::default() };
         let instance = |disk_mib| Capacity { disk_mib, ..Capacity::default() };
         assert_eq!(fits(&needed, &instance(Some(100)), &Requirements::default()), Ok(()));

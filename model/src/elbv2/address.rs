@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_free_address_for_the_people_is_chosen() {
+    fn the_first_free_address_for_the_audience_is_chosen() {
         let pool = pool(&["127.1.0.0/30", "10.0.0.254/31", "203.0.113.7/32"]);
         let mut tables = Tables::default();
         let mut take = |audience| {

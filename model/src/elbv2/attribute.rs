@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_is_shown_beside_what_was_not() {
+    fn set_attributes_are_returned_together_with_defaults() {
         let given = set(Kind::Balancer, &[(IDLE_TIMEOUT, "4000"), (PROTECTED, "false")]).expect("allowed");
         assert_eq!(given.len(), 1, "what is as it was by itself is not kept");
         let shown = Attributes::of(Kind::Balancer, &given).shown();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_would_obey_is_refused() {
+    fn unsupported_or_invalid_attributes_are_rejected() {
         let rows: [(Kind, Given<'_>, &str); 9] = [
             // Clients match on this exact wording, and then carry on without the attribute.
             (Kind::Balancer, &[("a.b", "1")], "Load balancer attribute key 'a.b' is not recognized"),
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_named_as_http_has_them() {
+    fn response_header_attributes_map_to_http_header_names() {
         let given = [("routing.http.response.x_frame_options.header_value", "DENY")];
         let set = set(Kind::Listener, &given).expect("allowed");
         let headers: Vec<_> = Attributes::of(Kind::Listener, &set).headers().collect();

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_rejected_and_the_result_is_bounded() {
+    fn invalid_inputs_are_rejected_and_the_output_size_is_bounded() {
         let paths = ["detail", "$..a", "$[x]", "$[1"].map(|path| Input::Path(path.into()));
         let others =
             [template(r#""<typo>""#), template("no quotes"), template(""), Input::Constant("{".into())];
@@ -261,7 +261,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_value_changes_the_structure(value in r#"["\\<>a,{}\n é]{0,12}"#) {
+        fn no_event_value_changes_the_structure_of_a_template(value in r#"["\\<>a,{}\n é]{0,12}"#) {
             let (input, event) = (template(r#"{"bare":<a>,"quoted":"(<a>)"}"#), json!({"detail": {"a": value}}).to_string());
             let made: Value = serde_json::from_str(&input.render(&event, Predefined::default()).unwrap()).unwrap();
             prop_assert_eq!(made, json!({"bare": value, "quoted": format!("({value})")}));

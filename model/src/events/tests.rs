@@ -154,7 +154,7 @@ fn deployments_and_service_actions_are_recorded() {
 }
 
 #[test]
-fn commands_of_an_earlier_leader_repeat_nothing_and_removal_leaves_nothing() {
+fn repeated_commands_are_idempotent_and_removal_leaves_no_state() {
     let mut machine = listening(&json!({"source": ["aws.ecs"]}), topic());
     task(&mut machine, 1, None);
     let (routing, origin) = (route(&machine), key().origin("t"));

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_split_to_fit_the_budget_is_rejected() {
+    fn a_query_that_cannot_be_split_to_fit_the_budget_is_rejected() {
         let doubling: Vec<String> = (1..60).map(|next| format!("[e{next}, e{next}]")).collect();
         for (text, minutes) in
             [(doubling.join(";") + ";m1", 10), ("RUNNING_SUM(TIME_SERIES(1))".to_owned(), 1_000_000)]

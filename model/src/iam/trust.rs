@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deny_holds_unless_it_is_surely_about_others() {
+    fn a_deny_applies_unless_it_clearly_targets_other_identities() {
         let sub = |text: &str| json!({"StringLike": {"token.example.org:sub": text}});
         let deny = |condition: Value| json!({"Effect": "Deny", "Action": "sts:*", "Principal": "*", "Condition": condition});
         assert!(admitted(&sub("repo:shop/*"), &[deny(sub("repo:other/*"))]));

@@ -182,13 +182,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_survive_as_an_escaped_string(bytes in proptest::collection::vec(any::<u8>(), 0..255)) {
+        fn any_bytes_round_trip_as_an_escaped_string(bytes in proptest::collection::vec(any::<u8>(), 0..255)) {
             let escaped: Vec<String> = bytes.iter().map(|byte| format!("\\{byte:03o}")).collect();
             prop_assert_eq!(data("TXT", &format!("\"{}\"", escaped.concat())), counted(&bytes));
         }
 
         #[test]
-        fn any_text_is_read_or_rejected(text in "[0-9a \"\\\\.*é]{0,24}") {
+        fn any_text_is_encoded_or_rejected(text in "[0-9a \"\\\\.*é]{0,24}") {
             for (kind, _) in TYPES {
                 prop_assert!(data(kind, &text).is_none_or(|data| !data.is_empty()));
             }

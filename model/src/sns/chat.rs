@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_becomes_a_sentence_that_mentions_nobody() {
+    fn event_becomes_a_sentence_with_mentions_escaped() {
         let event = json!({
             "detail-type": "ECS Service Action",
             "resources": ["arn:aws:ecs:us-east-1:1:service/prod/web"],
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn discord_gets_its_own_fields_within_its_limit() {
+    fn discord_body_uses_discord_fields_and_is_truncated() {
         let body = sent(&"é".repeat(5_000), "https://chat.example.com/api/webhooks/1/a");
         assert_eq!(body["content"].as_str().unwrap().chars().count(), LENGTH + 1);
         assert_eq!(body["allowed_mentions"], json!({"parse": []}));

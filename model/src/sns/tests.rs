@@ -49,7 +49,7 @@ fn subscribe(
 }
 
 #[test]
-fn endpoints_are_shown_without_their_secrets_and_compared_with_them() {
+fn endpoint_secrets_are_hidden_but_count_in_comparisons() {
     let (mut world, topic) = with_topic();
     let rows = [
         ("chat", "https://user:p@chat.example.com/hooks/one", "https://chat.example.com/****"),

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_value_stays_though_all_others_have_labels() {
+    fn new_version_is_stored_even_if_all_others_have_labels() {
         let versions = (1..=PARAMETER_VERSIONS).map(version).map(Arc::new).collect();
         let mut known = Parameter { name: "a".into(), versions, tags: BTreeMap::new() };
         known.label(1, &["first".to_owned()]);

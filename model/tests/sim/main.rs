@@ -66,7 +66,7 @@ fn everything_converges_once_the_faults_stop() {
 }
 
 #[test]
-fn a_wake_that_is_forgotten_is_found() {
+fn simulation_detects_dropped_planner_wake_ups() {
     let is_found = |seed| {
         let run = || {
             let mut world = World::new(seed);

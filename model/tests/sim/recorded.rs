@@ -90,7 +90,7 @@ fn recorded_logs_of_older_builds_are_replayed() {
 }
 
 #[test]
-fn a_member_that_nothing_takes_is_found() {
+fn unknown_field_in_a_recording_is_detected() {
     let entry = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
     // The envelope is a MessagePack map of three entries. Add a fourth, which simulates a field that a later build
     // removed.

@@ -199,7 +199,7 @@ pub(crate) fn commands() -> Vec<Command> {
 }
 
 #[test]
-fn every_command_of_them_applies() {
+fn every_scaling_and_alarm_command_applies() {
     let mut machine = crate::fixture::Machine::new();
     for command in commands() {
         machine.must(command);

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn expiry_time_follows_a_long_jump_only_after_the_hold() {
+    async fn expiry_time_ignores_a_long_jump_until_the_hold_ends() {
         let (host, hand) = Clock::steppable(START);
         let bounded = Bounded::new(host);
         hand.step(MONTH);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn time_goes_on_when_the_clock_is_put_back_until_it_has_caught_up() {
+    async fn time_runs_at_half_speed_until_a_lagging_clock_catches_up() {
         const START: i64 = 1_000_000;
         let (clock, hand) = Clock::manual(START);
         let steady = Steady::new(clock);

@@ -58,7 +58,7 @@ fn durations_are_read_with_their_units() {
 }
 
 #[test]
-fn what_is_no_duration_is_refused() {
+fn invalid_durations_are_rejected() {
     for text in ["", "10", "s", "10 s", "1.5h", "-1s", "10S", "10sec", "1h30"] {
         let error = text.parse::<NonZeroDuration>().unwrap_err();
         assert!(matches!(error, ParseError::Malformed { .. }), "{text:?}: {error}");
@@ -87,7 +87,7 @@ fn sizes_are_read_with_their_units() {
 }
 
 #[test]
-fn a_file_overrides_defaults_and_tells_unknown_keys() {
+fn file_overrides_defaults_and_unknown_keys_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("berth.toml");
     std::fs::write(&path, "lost_after = \"1m\"\ncolour = 3\n[session]\nlimit = 9\nlimits = 10\n").unwrap();
@@ -98,14 +98,14 @@ fn a_file_overrides_defaults_and_tells_unknown_keys() {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn config_round_trips_through_toml() {
     let config = Config { zones: vec![Zone { name: "a".to_owned() }], ..Config::default() };
     let text = toml::to_string(&config).unwrap();
     assert_eq!(load_text::<Config>(&text), Ok((config, Vec::new())));
 }
 
 #[test]
-fn every_mistake_is_reported_with_its_place() {
+fn every_error_is_reported_with_its_line_and_column() {
     let text =
         "listen = \"nowhere\"\nlost_after = \"0s\"\ncache = 64\n\n[session]\nlimit = -1\nretry = \"soon\"\n";
     let mistakes = load_text::<Config>(text).unwrap_err();
@@ -123,7 +123,7 @@ fn every_mistake_is_reported_with_its_place() {
 }
 
 #[test]
-fn a_mistake_in_a_list_is_found_beside_others() {
+fn error_in_an_array_is_reported_with_other_errors() {
     let text = "cache = \"1\"\n[[zones]]\nname = \"a\"\n[[zones]]\nname = 2\n[session]\nlimit = true\n";
     let mistakes = load_text::<Config>(text).unwrap_err();
     let told = |line: &str, what: &str| mistakes.iter().any(|m| m.starts_with(line) && m.contains(what));
@@ -132,7 +132,7 @@ fn a_mistake_in_a_list_is_found_beside_others() {
 }
 
 #[test]
-fn a_member_that_lacks_in_a_list_is_found_beside_others() {
+fn missing_field_in_an_array_is_reported_with_other_errors() {
     let text = "[[zones]]\n[[zones]]\nname = \"b\"\n[session]\nlimit = true\n";
     let mistakes = load_text::<Config>(text).unwrap_err();
     assert_eq!(mistakes.len(), 2, "{mistakes:#?}");
@@ -140,7 +140,7 @@ fn a_member_that_lacks_in_a_list_is_found_beside_others() {
 }
 
 #[test]
-fn a_member_without_a_default_is_missed_only_when_it_is_missing() {
+fn required_field_is_reported_missing_only_if_absent() {
     #[derive(Debug, Default, PartialEq, Deserialize)]
     struct Strict {
         name: String,
@@ -165,7 +165,7 @@ fn every_syntax_error_is_reported() {
 }
 
 #[test]
-fn an_unreadable_file_is_named() {
+fn read_error_includes_the_path() {
     let error = load_file::<Config>(Path::new("/no/such/berth.toml")).unwrap_err();
     assert_eq!(error.to_string(), "cannot read /no/such/berth.toml");
 }

@@ -86,7 +86,7 @@ async fn a_renewed_key_is_used_at_once_and_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_response_and_a_crash_lose_no_key() {
+async fn no_key_is_lost_after_a_lost_response_and_a_crash() {
     let world = World::new();
     world.controller.lock().is_due = true;
     world.controller.lock().loses_response = true;
@@ -97,7 +97,7 @@ async fn a_lost_response_and_a_crash_lose_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_key_of_an_older_backup_is_found_and_a_foreign_one_is_not() {
+async fn older_key_is_used_after_a_restore_but_an_unknown_key_fails() {
     let world = World::new();
     let mut credential = world.start();
     let mut backups = vec![world.controller.lock().public_key.clone()];

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_key_changes() {
+    fn rotation_changes_only_the_selected_key() {
         let entropy = Entropy::seeded(1);
         let old = identity(&entropy);
         for kind in KeyKind::ALL {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agents_file_gets_the_new_key_at_the_start() {
+    fn agent_file_gets_the_new_key_when_the_rotation_starts() {
         let (directory, entropy) = (tempfile::tempdir().unwrap(), Entropy::seeded(1));
         let (directory, old) = (directory.path(), identity(&entropy));
         old.write_all(directory).unwrap();

@@ -47,7 +47,7 @@ fn each_holder_reads_its_own_file() {
 }
 
 #[test]
-fn an_identity_that_is_there_is_kept() {
+fn existing_identity_is_not_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let first = generate(1).write_all(directory.path()).unwrap();
     let second = generate(2).write_all(directory.path()).unwrap();
@@ -56,7 +56,7 @@ fn an_identity_that_is_there_is_kept() {
 }
 
 #[test]
-fn a_run_that_crashed_is_completed_by_the_next() {
+fn write_all_completes_an_interrupted_run() {
     let directory = tempfile::tempdir().unwrap();
     let path = |file: &str| directory.path().join(file);
     // Simulate a crash while the controllers' file was being written.
@@ -76,7 +76,7 @@ fn a_run_that_crashed_is_completed_by_the_next() {
 }
 
 #[test]
-fn another_holders_file_is_refused() {
+fn identity_file_of_another_kind_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     generate(1).write_all(directory.path()).unwrap();
     let error = AgentIdentity::load(&directory.path().join(CONTROLLER_FILE)).unwrap_err();
@@ -84,7 +84,7 @@ fn another_holders_file_is_refused() {
 }
 
 #[test]
-fn a_file_of_a_later_version_is_refused() {
+fn file_of_a_later_version_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(AGENT_FILE);
     fs::write(&path, r#"{"version": 9, "kind": "agent"}"#).unwrap();
@@ -93,13 +93,13 @@ fn a_file_of_a_later_version_is_refused() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn missing_file_error_includes_the_path() {
     let error = AgentIdentity::load(Path::new("/no/such/agent.json")).unwrap_err();
     assert_eq!(error.to_string(), "cannot read /no/such/agent.json");
 }
 
 #[test]
-fn printing_shows_no_secret() {
+fn debug_output_contains_no_secrets() {
     let identity = generate(1);
     let printed = format!("{identity:?} {:?} {:?}", identity.agent(), identity.admin());
     let secrets = [
@@ -113,7 +113,7 @@ fn printing_shows_no_secret() {
 }
 
 #[test]
-fn a_proxy_takes_its_own_file_or_that_of_an_agent() {
+fn proxy_accepts_the_proxy_file_or_the_agent_file() {
     let directory = tempfile::tempdir().unwrap();
     let identity = generate(1).write_all(directory.path()).unwrap();
     let load = |file: &str| ProxyIdentity::load(&directory.path().join(file));

@@ -50,7 +50,7 @@ async fn calls_go_over_plain_tcp() {
 }
 
 #[tokio::test]
-async fn calls_go_over_tls_by_any_address() {
+async fn tls_calls_succeed_whatever_address_is_dialled() {
     let shutdown = Shutdown::new();
     let authority = Authority::generate("berth test").unwrap();
     let certificate = authority.issue(&["controller.example.org".to_owned()]).unwrap();
@@ -61,7 +61,7 @@ async fn calls_go_over_tls_by_any_address() {
 }
 
 #[tokio::test]
-async fn another_clusters_server_is_not_trusted() {
+async fn a_server_with_another_ca_is_not_trusted() {
     let shutdown = Shutdown::new();
     let (ours, theirs) = (Authority::generate("ours").unwrap(), Authority::generate("theirs").unwrap());
     let address = start(tcp(), Some(theirs.issue(&[]).unwrap()), &shutdown);
@@ -74,7 +74,7 @@ async fn another_clusters_server_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_server_of_others_is_called_by_its_url() {
+async fn an_external_server_is_called_by_its_url() {
     let shutdown = Shutdown::new();
     let authority = Authority::generate("others").unwrap();
     let certificate = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
@@ -106,7 +106,7 @@ async fn a_plain_client_does_not_hold_up_a_tls_server() {
 }
 
 #[tokio::test]
-async fn a_bad_authority_shows_as_the_failure_to_connect() {
+async fn an_invalid_ca_is_reported_as_a_connection_error() {
     let connector = Connector::tcp(Some("not a certificate".to_owned()));
     let status = check(&mut HealthClient::new(connector.channel("127.0.0.1:1"))).await.unwrap_err();
     let told = crate::telemetry::chain(&status).to_string();
@@ -128,7 +128,7 @@ async fn a_channel_connects_again_when_the_server_is_back() {
 }
 
 #[tokio::test]
-async fn a_shutdown_ends_streams_that_would_not_end() {
+async fn shutdown_ends_long_lived_streams() {
     let shutdown = Shutdown::new();
     let address = start(tcp(), None, &shutdown);
     let mut client = HealthClient::new(Connector::tcp(None).channel(&address));

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_key_waits_once_for_the_earliest_time() {
+    async fn a_key_is_queued_once_at_its_earliest_wake_time() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for seconds in [5, 3, 9] {
             queue.wake("a", at(now, seconds));

@@ -60,7 +60,7 @@ async fn pass(ms: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wake_ups_of_one_key_are_one_round() {
+async fn wake_ups_of_one_key_are_merged_into_one_round() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let handle = diary.row(Duration::ZERO, quiet).start(&shutdown);
     for _ in 0..100 {
@@ -85,7 +85,7 @@ async fn the_earlier_deadline_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_is_woken_when_its_last_round_asked_for_it() {
+async fn a_key_is_woken_at_the_time_its_last_round_requested() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let row = diary.row(Duration::ZERO, |_| Outcome::quiescent("waiting").wake_in(Duration::from_secs(10)));
     let handle = row.start(&shutdown);
@@ -112,7 +112,7 @@ async fn a_key_woken_in_flight_gets_one_more_round_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rounds_in_flight_are_bounded_and_the_longest_due_goes_first() {
+async fn concurrency_is_bounded_and_the_most_overdue_key_runs_first() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let handle = diary.row(Duration::from_secs(1), quiet).concurrency(2).start(&shutdown);
     for key in ["d", "c", "b", "a"] {
@@ -125,7 +125,7 @@ async fn rounds_in_flight_are_bounded_and_the_longest_due_goes_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_keys_are_looked_at_at_the_start_at_every_resync_and_when_asked() {
+async fn all_keys_are_woken_at_start_on_resync_and_by_poke_all() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let mut row = diary.row(Duration::ZERO, quiet);
     row.keys = Box::new(|| vec!["a", "b"]);
@@ -141,7 +141,7 @@ async fn all_keys_are_looked_at_at_the_start_at_every_resync_and_when_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_acted_is_looked_at_again_until_it_rests() {
+async fn a_key_gets_further_rounds_until_it_is_quiescent() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let left = Mutex::new(BTreeMap::from([("a", 3)]));
     let handle = diary
@@ -162,7 +162,7 @@ async fn a_key_that_acted_is_looked_at_again_until_it_rests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_status_tells_the_last_round_and_what_waits() {
+async fn the_status_reports_the_last_round_and_the_queue() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let handle = diary.row(Duration::from_millis(250), quiet).concurrency(1).start(&shutdown);
     let mut watch = handle.status.clone();
@@ -185,7 +185,7 @@ async fn the_status_tells_the_last_round_and_what_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restless_key_is_warned_of_once_and_spaced() {
+async fn a_non_converging_key_logs_one_warning_and_is_rate_limited() {
     let logged = capture();
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let rest = Arc::new(std::sync::atomic::AtomicBool::new(false));
@@ -219,7 +219,7 @@ async fn a_restless_key_is_warned_of_once_and_spaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_time_to_look_again_is_kept_even_by_a_restless_key() {
+async fn next_wake_is_honoured_even_for_a_non_converging_key() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let row =
         diary.row(Duration::ZERO, |_| Outcome::acted(0, "no capacity").wake_in(Duration::from_secs(10)));
@@ -231,7 +231,7 @@ async fn a_time_to_look_again_is_kept_even_by_a_restless_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_cancellation_drops_rounds_in_flight() {
+async fn shutdown_cancels_running_rounds() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let epoch = shutdown.child();
     let handle = diary.row(Duration::from_secs(3_600), quiet).start(&epoch);
@@ -370,7 +370,7 @@ async fn frequent_listings_are_spaced_and_the_last_one_is_not_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_while_listing_the_keys_is_reported_and_ends_nothing() {
+async fn a_panic_while_listing_keys_is_reported_and_not_fatal() {
     let (_logged, shutdown, diary) = (capture(), Shutdown::new(), Diary::new());
     let mut row = diary.row(Duration::ZERO, quiet);
     row.keys = Box::new(|| panic!("no keys"));

@@ -41,7 +41,7 @@ async fn drain_names_the_tasks_that_did_not_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_of_a_vital_task_ends_the_whole_tree() {
+async fn an_error_in_a_critical_task_cancels_all_scopes() {
     let logged = capture();
     let shutdown = Shutdown::new();
     let (one, other) = (shutdown.child(), shutdown.child());
@@ -53,7 +53,7 @@ async fn an_error_of_a_vital_task_ends_the_whole_tree() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_of_a_vital_task_ends_the_whole_tree() {
+async fn a_panic_in_a_critical_task_cancels_all_scopes() {
     let logged = capture();
     let shutdown = Shutdown::new();
     shutdown.child().spawn("raft", OnError::Shutdown, async { panic_with::<Outer>("no such index") });
@@ -67,7 +67,7 @@ fn panic_with<E>(message: &str) -> Result<(), E> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_failure_of_a_lesser_task_is_only_logged() {
+async fn the_failure_of_a_non_critical_task_is_only_logged() {
     let logged = capture();
     let shutdown = Shutdown::new();
     let scope = shutdown.child();
@@ -79,7 +79,7 @@ async fn the_failure_of_a_lesser_task_is_only_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_after_the_cancellation_is_no_failure() {
+async fn an_error_after_cancellation_is_not_a_failure() {
     let shutdown = Shutdown::new();
     let token = shutdown.token().clone();
     shutdown.spawn("session", OnError::Shutdown, async move {
@@ -91,7 +91,7 @@ async fn an_error_after_the_cancellation_is_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_ends_alone_and_with_its_parent() {
+async fn a_child_scope_is_cancelled_independently_or_with_its_parent() {
     let shutdown = Shutdown::new();
     let (ended, running) = (shutdown.child(), shutdown.child());
     ended.trigger();

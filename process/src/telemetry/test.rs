@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_to_the_engine_is_never_written() {
+    fn docker_requests_are_never_logged() {
         let captured = capture();
         debug!(target: "bollard::docker", "DATABASE_PASSWORD=geheim");
         info!(target: "bollard::docker", "connected");
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn captures_this_threads_lines_and_tells_the_unexpected_ones() {
+    fn captures_log_lines_and_reports_unexpected_warnings() {
         let captured = capture();
         debug!(target: "h2::client", "noise");
         info!(cluster = "default", "created");

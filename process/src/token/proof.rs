@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn printing_shows_no_secret() {
+    fn debug_output_contains_no_secret() {
         let proof = Proof::new(&Entropy::seeded(1));
         assert!(!format!("{proof:?} {:?}", proof.header()).contains(proof.text()));
     }

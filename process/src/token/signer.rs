@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_used_until_half_its_life_is_over() {
+    fn a_token_is_reused_for_half_its_lifetime() {
         let (clock, hand) = Clock::manual(NOW);
         let mut signer = Signer::new("BKA123", "secret", clock.clone());
         let first = sent(&mut signer);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_current_trace_goes_with_the_request() {
+    fn requests_carry_the_current_trace_context() {
         let _logged = capture();
         let mut signer = Signer::new("BKA123", "secret", Clock::manual(NOW).0);
         assert!(signer.call(Request::new(())).unwrap().metadata().get("traceparent").is_none());
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn printing_shows_no_secret() {
+    fn debug_output_contains_no_secret() {
         let mut signer = Signer::new("BKA123", "hush", Clock::manual(NOW).0);
         let request = signer.call(Request::new(())).unwrap();
         let printed = format!("{signer:?} {request:?}");

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_told_apart_by_their_status_and_their_time() {
+    fn responses_are_counted_by_status_class_and_latency() {
         let tally = Tally::default();
         for (status, micros) in [(200, 1_000), (204, 3), (503, 5_000), (999, 0)] {
             tally.asked();

@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_connect_is_told_by_both_ends() {
+    fn access_depends_on_the_client_and_the_local_address() {
         let peer = |text: &str| SocketAddr::new(text.parse().expect("the address is valid"), 1);
         let listener = |is_internal, sources: Option<&[&str]>| {
             let told = wire::Listener {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_of_one_address_is_nobody_elses() {
+    fn a_virtual_ip_is_not_served_by_wildcard_listeners() {
         let listener = |address: &str, port, idle_timeout_s| wire::Listener {
             port,
             address: address.to_owned(),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_read_once_however_many_tables_have_them() {
+    fn unchanged_conditions_reuse_their_compiled_matcher() {
         let condition = wire::Condition {
             part: wire::Part::Path.into(),
             patterns: vec!["/a*".to_owned()],

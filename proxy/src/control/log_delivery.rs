@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_keep_their_order_and_there_are_never_too_many() {
+    fn lines_stay_in_order_and_the_buffer_is_bounded() {
         let lines = Lines::default();
         for text in ["1", "2", "3"] {
             lines.write("b", 7, text.to_owned());

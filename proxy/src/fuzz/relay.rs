@@ -257,7 +257,7 @@ mod tests {
         "0\r\n\r\n|0\r\n\r\n|0\r\n\r\n|0\r\nX-T: 1\r\nX-T: 2\r\n\r\n|0\r\nX\r\n\r\n|0\r\n\n|0\r\n\r\nextra|";
 
     #[test]
-    fn the_relay_and_hyper_forward_the_same() {
+    fn the_relay_and_hyper_forward_identical_messages() {
         let entropy = Entropy::seeded(5);
         let one = |all: &'static str| {
             all.split('|').nth(entropy.below(all.split('|').count() as u64) as usize).unwrap()

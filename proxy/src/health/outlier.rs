@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_fails_in_a_row_is_left_out_for_longer_each_time() {
+    async fn consecutive_failures_eject_a_target_for_longer_each_time() {
         let judge = Judge::default();
         fail(&judge, 4);
         judge.note(true);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_that_are_far_apart_are_none_in_a_row() {
+    async fn failures_outside_the_window_do_not_eject_a_target() {
         let judge = Judge::default();
         for _ in 0..20 {
             judge.note(false);

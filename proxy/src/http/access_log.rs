@@ -280,7 +280,7 @@ mod tests {
     use crate::transport::socket_store::Sockets;
 
     #[test]
-    fn a_line_has_the_fields_that_tools_expect_and_clients_cannot_add_any() {
+    fn a_line_has_the_elb_fields_and_escapes_client_input() {
         let traffic = Traffic::new(Shutdown::new(), Threads::default(), Sockets::default());
         let agent = HeaderValue::from_bytes(b"x\" y\\\xc3\xa4").expect("the header value is valid");
         let request = Request::get("/a\"b").header("Host", "shop:80").header(USER_AGENT, agent);

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_key_makes_the_same_text_and_another_another() {
+    fn cookie_values_depend_only_on_the_key_and_the_parts() {
         assert_eq!(text(b"k", &["g", "a"]), text(b"k", &["g", "a"]));
         assert_ne!(text(b"k", &["g", "a"]), text(b"l", &["g", "a"]));
         assert_ne!(text(b"k", &["g", "a"]), text(b"k", &["g", "b"]));

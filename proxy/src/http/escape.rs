@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_hyper_rejects_is_escaped() {
+    fn only_characters_that_hyper_rejects_are_escaped() {
         let escaped = Escaper::default().feed(b"GET /\"`<?\"`>\xfc\xc3\xbc HTTP/1.1\r\nA: <\r\n\r\n");
         assert_eq!(escaped.unwrap(), "GET /\"%60%3C?%22`%3E%FCü HTTP/1.1\r\nA: <\r\n\r\n".as_bytes());
     }

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_between_neighbours_stays_there() {
+    fn hop_by_hop_headers_are_not_forwarded() {
         let given = [
             ("connection", "keep-alive, x-mine"),
             ("x-mine", "1"),
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_of_a_request_is_told_and_has_an_end() {
+    fn x_forwarded_for_follows_the_mode_and_limits_hops() {
         let given = [("x-forwarded-for", "198.51.100.1")];
         let parts = sent(&given, "http://shop.example/").expect("the request is forwarded");
         assert_eq!(parts.headers[FORWARDED_FOR], "198.51.100.1, 192.0.2.7");
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_is_asked_for_in_two_places() {
+    fn an_upgrade_needs_both_connection_and_upgrade_headers() {
         let both = [("connection", "Upgrade"), ("upgrade", "websocket")];
         assert_eq!(sent(&both, "/").expect("the request is forwarded").headers[header::UPGRADE], "websocket");
         assert!(
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_names_the_port_where_it_has_to() {
+    fn the_host_header_includes_only_non_default_ports() {
         let host = |given: &str, keeps_host| {
             let settings = HttpSettings { keeps_host, ..HttpSettings::default() };
             sent_by(&[("host", given)], "/", &settings).expect("the request is forwarded").headers
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_headers_are_left_out_where_that_is_wanted() {
+    fn invalid_header_names_are_dropped_when_configured() {
         let given = [("x_user", "1"), ("x-user", "2")];
         let settings = HttpSettings { drops_invalid_headers: true, ..HttpSettings::default() };
         let count = |settings: &HttpSettings| {
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_a_name_and_keeps_the_one_it_had() {
+    fn a_trace_id_is_added_and_an_existing_root_is_preserved() {
         let traced = |given: Option<&'static str>| {
             let mut headers = HeaderMap::new();
             headers.extend(given.map(|text| (TRACE, HeaderValue::from_static(text))));

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_has_to_have_all_values_in_its_format() {
+    fn a_claim_must_contain_all_required_values_in_its_format() {
         let claim = |format: wire::ClaimFormat, values: &[&str]| wire::Claim {
             name: "a".into(),
             format: format.into(),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_token_or_keys_nobody_passes() {
+    fn requests_are_rejected_without_a_valid_token_or_keys() {
         let guard = |keys| Guard { told: wire::Token::default(), keys };
         let mut headers = HeaderMap::new();
         let none = || Some(Arc::new(KeySet::new("no json")));

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equivalent_paths_have_one_form() {
+    fn equivalent_paths_normalise_to_the_same_form() {
         let rows = [
             ("/", "/"),
             ("/a/b/c/./../../g", "/a/g"),

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signs_stand_for_text_and_the_rest_for_itself() {
+    fn wildcards_match_text_and_other_characters_are_literal() {
         let rows = [
             ("*.example.com", "www.example.com", true),
             ("*.example.com", "example.com", false),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_ends_with_its_digit() {
+    fn a_group_reference_ends_after_one_digit() {
         let rewritten = |expression: &str, with: &str, text: &str| {
             let read = Regex::new(expression).expect("the regex is valid");
             let after = read.replace(text.as_bytes(), replacement(with).as_bytes()).into_owned();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_has_its_addresses() {
+    fn a_cidr_block_contains_only_its_addresses() {
         let has = |block: &str, address: &str| {
             Block::parse(block).is_some_and(|block| block.has(address.parse().expect("the address is valid")))
         };

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_sent_where_the_rule_says_and_keeps_the_rest() {
+    fn a_redirect_fills_placeholders_from_the_request() {
         let to = |change: fn(&mut wire::Redirect)| {
             let mut to = wire::Redirect {
                 status: 301,

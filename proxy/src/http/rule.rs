@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_about_requests_for_which_all_conditions_hold() {
+    fn each_kind_of_condition_matches_the_expected_requests() {
         let peer: IpAddr = "10.1.2.3".parse().expect("the address is valid");
         let rows = [
             (condition(Part::Host, "", &["shop.example"]), true),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_rewritten_or_left_as_it_is() {
+    fn rewrites_apply_only_to_matching_requests() {
         let rewrite = |expression: &str, replacement: &str| wire::Rewrite {
             expression: expression.to_owned(),
             replacement: replacement.to_owned(),

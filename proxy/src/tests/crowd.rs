@@ -23,7 +23,7 @@ fn is_sent_off(port: u16) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_waits_for_those_who_never_come_to_the_end() {
+async fn stalled_clients_do_not_block_other_clients() {
     let server = Server::start(|_| ok("well"));
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let beginnings = [

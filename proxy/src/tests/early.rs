@@ -43,7 +43,7 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_answer_is_heard_although_its_target_reads_no_more() {
+async fn an_early_http2_response_reaches_the_client_in_full() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let address = listener.local_addr().expect("the listener is bound");
     let server = Server { address, requests: Arc::default(), closed: Arc::default() };

@@ -53,7 +53,7 @@ fn ask(port: u16, request: &str) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_could_be_two_requests_is_refused_or_made_one() {
+async fn ambiguous_request_framing_is_rejected_or_normalised() {
     let (target, heard) = listen();
     let (_traffic, port, shutdown) = start(&[&target]).await;
     let head = "POST /a HTTP/1.1\r\nHost: a\r\n";

@@ -73,7 +73,7 @@ fn table(port: u16, target: SocketAddr, certificate: wire::Certificate) -> wire:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_ends_as_its_target_ends_it() {
+async fn grpc_statuses_and_streams_pass_through_the_proxy() {
     let shutdown = Shutdown::new();
     let target = serve(&shutdown).await;
     let port = TcpListener::bind("127.0.0.1:0")

@@ -67,7 +67,7 @@ fn table(port: u16, server: &Server, idle_timeout_s: u32) -> wire::Table {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_connection_is_joined_by_another() {
+async fn a_second_connection_opens_at_the_stream_limit() {
     let server = server();
     let (_traffic, port, _shutdown) = start_with(|port| table(port, &server, 60)).await;
     assert!(send(port, GET).ends_with(&format!("https://shop:{port}/a")));
@@ -94,7 +94,7 @@ async fn a_cleartext_client_is_served_until_it_stops_reading() {
 }
 
 #[tokio::test]
-async fn a_quiet_call_causes_no_pings() {
+async fn an_idle_call_causes_no_pings() {
     const HEADERS: u8 = 1;
     const PING: u8 = 6;
     let (listener, scope) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Shutdown::new());

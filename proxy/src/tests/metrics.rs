@@ -7,7 +7,7 @@ use super::{GET, Server, connect, ok, send, start, table, until};
 use crate::metrics::registry;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn counters_outlive_tables_and_go_with_their_listener() {
+async fn counters_survive_table_updates_until_their_listener_is_removed() {
     let server = Server::start(|_| ok(""));
     let (traffic, port, _shutdown) = start(&[&server]).await;
     let registry = registry(traffic.clone());

@@ -7,7 +7,7 @@ use super::{GET, PATIENCE, POST, Server, ok, read, start};
 use crate::limits::QUIET;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_changes_nothing_wherever_it_is() {
+async fn a_client_may_pause_at_any_point_of_a_request() {
     let server = Server::start(|request| ok(request.rsplit("\r\n").next().unwrap_or_default()));
     let (_traffic, port, shutdown) = start(&[&server]).await;
     let connect = || TcpStream::connect(("127.0.0.1", port)).expect("the proxy is listening");

@@ -93,7 +93,7 @@ async fn a_request_that_crashes_its_target_is_sent_at_most_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_target_sends_after_its_response_reaches_no_client() {
+async fn extra_bytes_after_a_response_reach_no_client() {
     let server = Server::start(|_| Some((ok("own")?.0 + &ok("stray")?.0, true)));
     let (_traffic, port, _shutdown) = start_with(|port| unchecked(port, &server)).await;
     for headers in PATHS.repeat(3) {

@@ -20,7 +20,7 @@ fn proof(port: u16, authority: &Authority, own: Certificate) -> wire::Passage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_proxies_get_in_and_only_to_targets() {
+async fn the_tunnel_admits_only_proxies_and_reaches_only_targets() {
     let (server, other) = (Server::start(|_| ok("mine")), Server::start(|_| ok("not yours")));
     let authority = Authority::generate("a cluster").expect("the CA is generated");
     let free = || {

@@ -71,7 +71,7 @@ fn ask(client: &UdpSocket) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_asked() {
+async fn udp_flows_stick_to_a_target_and_reply_from_the_requested_address() {
     let (first, second) = (serve("first"), serve("second"));
     let port = UdpSocket::bind("127.0.0.1:0")
         .and_then(|free| free.local_addr())

@@ -113,7 +113,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn sessions_outlive_tables_that_say_the_same() {
+    fn tls_state_is_reused_while_the_settings_are_unchanged() {
         let certificate = made("a", &["a.example"]);
         let told = wire::Tls { certificates: vec!["a".into()], has_tls13: true, ..wire::Tls::default() };
         let first = Secure::new(&told, std::slice::from_ref(&certificate), true, None)

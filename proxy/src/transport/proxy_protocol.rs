@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_told_whose_a_connection_is() {
+    fn the_header_carries_both_addresses_and_ports() {
         let address = |text: &str| text.parse().expect("the address is valid");
         let text = announcement(address("192.0.2.1:258"), address("10.0.0.1:80"));
         assert_eq!(text[..12], *b"\r\n\r\n\0\r\nQUIT\n");

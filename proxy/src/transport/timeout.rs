@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_moves_may_take_as_long_as_it_likes() {
+    async fn activity_restarts_the_idle_timeout_but_not_the_response_timeout() {
         let pace = Pace::new(Duration::from_secs(10));
         let moving = async {
             for _ in 0..10 {

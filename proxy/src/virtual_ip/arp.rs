@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_heard_and_nothing_else_is() {
+    fn announcements_and_probes_parse_and_other_frames_do_not() {
         let (own, address) = ([2, 0, 0, 0, 0, 9], Ipv4Addr::new(10, 0, 0, 7));
         let frame = announcement(own, address, 7);
         let packet = |source, revision| {

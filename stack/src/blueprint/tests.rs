@@ -101,7 +101,7 @@ fn a_wrong_function_is_reported_with_its_resource() {
 }
 
 #[test]
-fn what_depends_on_a_resource_stays_a_function_and_lookups_are_requested() {
+fn unresolved_references_stay_functions_and_lookups_are_requested() {
     let blueprint = with("[!Ref Other, !Sub 'a${Other.Arn}', !Join ['', [!ImportValue new]]]");
     let node = blueprint.resource("It").unwrap();
     let expected = json!([{"Ref": "Other"}, {"Fn::Unknown": ["Other"]}, {"Fn::Unknown": []}]);

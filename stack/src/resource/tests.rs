@@ -195,7 +195,7 @@ fn all_problems_of_a_resource_are_reported_and_no_input_panics() {
 }
 
 #[test]
-fn a_spelled_out_default_or_another_scalar_type_replaces_nothing() {
+fn an_explicit_default_or_another_scalar_type_causes_no_replacement() {
     let replaces = |name, property, old: Value, new: Value| {
         lookup(name).unwrap().is_replaced_by(property, Some(&old).filter(|it| !it.is_null()), Some(&new))
     };
@@ -226,7 +226,7 @@ fn a_deletion_waits_while_its_resource_is_in_use_but_not_for_ever() {
 }
 
 #[test]
-fn only_the_functions_that_berth_replaces_are_accepted() {
+fn only_lambda_functions_that_berth_emulates_are_accepted() {
     let arn = |id: &str| json!({"Fn::GetAtt": [id, "Arn"]});
     let code = json!({"ZipFile": "container_instance complete_lifecycle_action"});
     let transition = "autoscaling:EC2_INSTANCE_TERMINATING";
@@ -254,7 +254,7 @@ fn only_the_functions_that_berth_replaces_are_accepted() {
 }
 
 #[test]
-fn a_service_follows_what_is_attached_to_what_it_uses() {
+fn a_service_is_created_after_its_supporting_resources() {
     let to = |id: &str| json!({"Ref": id});
     let resources = [
         declared(

@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn says_which_revision_answers() {
+    fn the_root_page_reports_the_revision() {
         let (_server, port) = serve(&[("REVISION", "two".to_owned())]);
         assert!(get(port, "/").unwrap().contains("revision=two\n"));
         assert!(get(port, "/nowhere").unwrap().starts_with("HTTP/1.1 404"));
     }
 
     #[test]
-    fn everything_comes_back() {
+    fn the_echo_endpoint_returns_what_it_receives() {
         let (_server, port) = serve(&[]);
         let mut connection = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
         connection.write_all(b"GET /echo HTTP/1.1\r\n\r\n").unwrap();

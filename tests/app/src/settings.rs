@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_names_the_variable() {
+    fn an_invalid_value_names_its_variable() {
         assert_eq!(settings(&[("PORT", "many")]), Err("PORT cannot be \"many\"".to_owned()));
     }
 }

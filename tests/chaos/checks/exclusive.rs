@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_excuses_only_the_hosts_that_it_separates() {
+    fn a_partition_excuses_only_the_hosts_that_it_separates() {
         let topology = Topology { cuts: vec![(1, 0)], ..Topology::default() };
         assert!(host_overlaps(ADDRESS, &[true, true, false], &topology).is_empty());
         assert_eq!(host_overlaps(ADDRESS, &[true, false, true], &topology).len(), 1);

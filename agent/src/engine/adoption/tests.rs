@@ -23,13 +23,13 @@ fn found(task: &str, name: &str, status: Status) -> Container {
 }
 
 #[test]
-fn dead_containers_of_unknown_tasks_are_left_to_the_cleanup() {
+fn stopped_containers_of_unknown_tasks_are_not_adopted() {
     let tasks = adopt(&Set::default(), &[], &[found("dead", "a", Status::Exited)], 10);
     assert!(tasks.is_empty());
 }
 
 #[test]
-fn a_running_container_of_an_unknown_task_makes_an_orphan_with_all_its_containers() {
+fn an_unknown_running_task_becomes_an_orphan_with_all_its_containers() {
     let containers = vec![found("t", "a", Status::Running), found("t", "b", Status::Exited)];
     let tasks = adopt(&Set::default(), &[], &containers, 10);
     let task = &tasks["t"];
@@ -41,14 +41,14 @@ fn a_running_container_of_an_unknown_task_makes_an_orphan_with_all_its_container
 }
 
 #[test]
-fn containers_without_a_task_label_belong_to_nobody() {
+fn containers_without_a_task_label_are_ignored() {
     let mut stranger = found("t", "a", Status::Running);
     stranger.labels.clear();
     assert!(adopt(&Set::default(), &[], &[stranger], 10).is_empty());
 }
 
 #[test]
-fn a_task_of_the_manifest_without_containers_begins_anew() {
+fn a_manifest_task_without_containers_starts_from_scratch() {
     let message = wire::ManifestTask { task_id: "t".to_owned(), desired_status: 1, ..Default::default() };
     let manifest = wire::Manifest { generation: 1, tasks: vec![message] };
     let set = Set::from_message(manifest, &Interner::default());

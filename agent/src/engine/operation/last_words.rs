@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_cut_between_two_characters_and_loses_its_end() {
+    fn lines_are_trimmed_and_truncated_at_a_character_boundary() {
         assert_eq!(line(b"cannot connect\r\n"), "cannot connect");
         assert_eq!(line("\u{e4}".repeat(LAST_LOG_LINE_BYTES).as_bytes()).len(), LAST_LOG_LINE_BYTES);
     }

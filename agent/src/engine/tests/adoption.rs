@@ -7,7 +7,7 @@ use super::host::{Host, container, task};
 use crate::runtime::Runtime as _;
 
 #[tokio::test(start_paused = true)]
-async fn what_runs_is_adopted_and_not_started_again() {
+async fn running_containers_are_adopted_and_not_started_again() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx"), container("log", "fluentd")])]).await;
@@ -27,7 +27,7 @@ async fn what_runs_is_adopted_and_not_started_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_ended_meanwhile_is_told_with_its_exit_code() {
+async fn an_exit_while_the_agent_was_down_is_reported_with_its_code() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx")])]).await;
@@ -42,7 +42,7 @@ async fn a_container_that_ended_meanwhile_is_told_with_its_exit_code() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarts_in_place_go_on_and_are_counted_over_a_restart_of_the_agent() {
+async fn container_restarts_continue_and_are_counted_across_an_agent_restart() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut web = container("web", "sim/crash-after:100s");
@@ -61,7 +61,7 @@ async fn restarts_in_place_go_on_and_are_counted_over_a_restart_of_the_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_was_removed_meanwhile_has_vanished() {
+async fn a_container_removed_while_the_agent_was_down_is_reported_as_vanished() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx")])]).await;
@@ -75,7 +75,7 @@ async fn a_container_that_was_removed_meanwhile_has_vanished() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_launch_that_was_interrupted_is_finished() {
+async fn an_interrupted_launch_is_completed_after_a_restart() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "sim/pull:60s")])]).await;
@@ -87,7 +87,7 @@ async fn a_launch_that_was_interrupted_is_finished() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_has_ended_stays_ended_over_a_restart() {
+async fn a_stopped_task_stays_stopped_after_an_agent_restart() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "sim/exit:3")])]).await;
@@ -100,7 +100,7 @@ async fn a_task_that_has_ended_stays_ended_over_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_on_the_manifest_is_stopped_only_when_confirmed_for_this_generation() {
+async fn an_orphan_is_stopped_only_when_confirmed_for_the_current_generation() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx")])]).await;
@@ -121,7 +121,7 @@ async fn what_is_not_on_the_manifest_is_stopped_only_when_confirmed_for_this_gen
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_confirmation_cannot_stop_what_is_on_the_manifest() {
+async fn a_confirmation_cannot_stop_a_task_on_the_manifest() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx")])]).await;
@@ -132,7 +132,7 @@ async fn a_confirmation_cannot_stop_what_is_on_the_manifest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_orphan_that_is_wanted_again_goes_on() {
+async fn an_orphan_that_returns_to_the_manifest_keeps_running() {
     let host = Host::new();
     let mut agent = host.start().await;
     let wanted = task("t", vec![container("web", "nginx")]);
@@ -164,7 +164,7 @@ async fn orphans_are_found_after_a_restart_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_holds_the_namespaces_of_a_task_is_known_again_and_goes_with_it() {
+async fn a_pause_container_is_adopted_and_removed_with_its_task() {
     let host = Host::new();
     let pauses = async || host.sim.list().await.unwrap().into_iter().filter(is_pause).collect::<Vec<_>>();
     for is_killed in [false, true] {

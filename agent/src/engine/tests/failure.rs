@@ -6,7 +6,7 @@ use super::super::*;
 use super::host::{Host, after, container, task};
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_launched_fails_with_the_text_of_ecs() {
+async fn launch_failures_are_reported_with_ecs_error_messages() {
     let rows = [
         ("sim/pull-fail", "CannotPullContainerError: pull access denied for sim/pull-fail"),
         ("sim/create-fail", "CannotCreateContainerError: scripted failure"),
@@ -28,7 +28,7 @@ async fn what_cannot_be_launched_fails_with_the_text_of_ecs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_that_crashes_is_reported_with_what_it_wrote_last() {
+async fn a_crashed_container_is_reported_with_its_last_log_lines() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("bad", vec![container("web", "sim/exit:3")])]).await;
@@ -41,7 +41,7 @@ async fn a_container_that_crashes_is_reported_with_what_it_wrote_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_containers_that_did_start_are_stopped_when_another_cannot() {
+async fn started_containers_are_stopped_when_another_fails_to_start() {
     let host = Host::new();
     let mut agent = host.start().await;
     let broken = after(container("web", "sim/start-fail"), "db", ContainerCondition::Start);
@@ -52,7 +52,7 @@ async fn the_containers_that_did_start_are_stopped_when_another_cannot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dependency_that_fails_fails_the_task() {
+async fn a_failed_dependency_fails_the_task() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut setup = container("setup", "sim/exit:9");
@@ -74,7 +74,7 @@ async fn a_dependency_that_fails_fails_the_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_goes_on_without_a_container_that_it_can_do_without() {
+async fn a_failed_dependency_of_non_essential_containers_keeps_the_task_running() {
     let host = Host::new();
     let mut agent = host.start().await;
     let optional = |name: &str, image: &str| {
@@ -104,7 +104,7 @@ async fn a_task_goes_on_without_a_container_that_it_can_do_without() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nonsense_on_the_manifest_fails_the_task_and_nothing_else() {
+async fn an_invalid_task_on_the_manifest_fails_without_affecting_others() {
     let host = Host::new();
     let mut agent = host.start().await;
     let cycle = after(container("a", "nginx"), "a", ContainerCondition::Start);
@@ -119,7 +119,7 @@ async fn nonsense_on_the_manifest_fails_the_task_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kill_for_memory_is_told_as_such() {
+async fn an_out_of_memory_kill_is_reported_as_such() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "sim/oom-after:5s")])]).await;
@@ -130,7 +130,7 @@ async fn a_kill_for_memory_is_told_as_such() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_runtime_that_is_away_delays_and_breaks_nothing() {
+async fn a_runtime_outage_only_delays_launches() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("before", vec![container("web", "nginx")])]).await;
@@ -145,7 +145,7 @@ async fn a_runtime_that_is_away_delays_and_breaks_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_is_stopped_while_it_pulls_stops_at_once() {
+async fn a_task_stopped_during_its_image_pull_stops_immediately() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "sim/pull:3600s")])]).await;

@@ -7,7 +7,7 @@ use super::super::*;
 use super::host::{Host, after, container, task};
 
 #[tokio::test(start_paused = true)]
-async fn a_task_runs_until_it_is_wanted_stopped() {
+async fn a_task_runs_until_its_desired_status_is_stopped() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "nginx")])]).await;
@@ -27,7 +27,7 @@ async fn a_task_runs_until_it_is_wanted_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_essential_exit_stops_the_others_and_every_exit_code_is_told() {
+async fn an_essential_exit_stops_the_task_and_all_exit_codes_are_reported() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut log = container("log", "sim/ignore-term");
@@ -45,7 +45,7 @@ async fn an_essential_exit_stops_the_others_and_every_exit_code_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_non_essential_exit_is_told_and_the_task_goes_on() {
+async fn a_non_essential_exit_is_reported_and_the_task_keeps_running() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut setup = container("setup", "sim/exit:3");
@@ -96,7 +96,7 @@ async fn containers_start_in_the_order_of_their_dependencies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_is_told_when_it_changes() {
+async fn health_changes_are_reported() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut web = container("web", "sim/unhealthy-after:60s");
@@ -109,7 +109,7 @@ async fn health_is_told_when_it_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_ended_is_told_until_acknowledged_and_then_forgotten() {
+async fn a_stopped_task_is_forgotten_once_acknowledged_and_off_the_manifest() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![container("web", "sim/exit:0")])]).await;
@@ -123,7 +123,7 @@ async fn a_task_that_ended_is_told_until_acknowledged_and_then_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_policy_repeats_runs_that_were_long_enough() {
+async fn a_restart_policy_restarts_a_container_that_ran_long_enough() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mut web = container("web", "sim/crash-after:100s");

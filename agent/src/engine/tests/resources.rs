@@ -12,7 +12,7 @@ fn large(name: &str, image: &str) -> ContainerDefinition {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_waits_for_one_that_is_slow_to_stop_and_nobody_waits_for_it() {
+async fn a_task_waiting_for_resources_does_not_block_tasks_that_fit() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("old", vec![large("a", "sim/stop:20s"), large("b", "sim/stop:20s")])]).await;
@@ -30,7 +30,7 @@ async fn a_task_waits_for_one_that_is_slow_to_stop_and_nobody_waits_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resources_are_free_as_soon_as_the_container_that_held_them_has_ended() {
+async fn resources_are_freed_as_soon_as_their_container_exits() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("old", vec![large("quick", "nginx"), large("slow", "sim/ignore-term")])]).await;
@@ -44,7 +44,7 @@ async fn resources_are_free_as_soon_as_the_container_that_held_them_has_ended() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_for_which_there_is_never_room_fails() {
+async fn a_task_that_never_fits_fails_after_the_admission_timeout() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("first", vec![large("a", "nginx"), large("b", "nginx")])]).await;
@@ -59,7 +59,7 @@ async fn a_task_for_which_there_is_never_room_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ports_are_told_as_they_are_bound() {
+async fn bound_ports_are_reported() {
     let host = Host::new();
     let mut agent = host.start().await;
     let mapping = |port, host_port| PortMapping {
@@ -89,7 +89,7 @@ fn with_range(image: &str) -> ContainerDefinition {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_port_of_a_range_is_held() {
+async fn every_port_of_a_range_is_reserved() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![with_range("nginx")])]).await;
@@ -110,7 +110,7 @@ async fn every_port_of_a_range_is_held() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_container_whose_chosen_ports_are_taken_is_made_anew_with_others() {
+async fn a_container_is_recreated_with_other_ports_if_its_ports_are_taken() {
     let host = Host::new();
     let mut agent = host.start().await;
     agent.want([task("t", vec![with_range("sim/ports-taken:3")])]).await;
@@ -131,7 +131,7 @@ async fn a_container_that_never_gets_its_ports_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_tasks_start_at_once_within_the_bound() {
+async fn many_tasks_start_despite_the_launch_concurrency_limit() {
     let mut host = Host::new();
     host.options.capacity.cpu_units = u32::MAX;
     host.options.capacity.memory_mib = u32::MAX;

@@ -7,7 +7,7 @@ fn refusal(kind: &str, body: &str) -> String {
 }
 
 #[test]
-fn what_is_wrong_with_a_blackhole_is_said_in_the_words_of_ecs() {
+fn invalid_blackhole_requests_get_ecs_error_messages() {
     let rows = [
         ("", "required request body is missing"),
         ("{}", "required parameter Port is missing"),
@@ -31,7 +31,7 @@ fn what_is_wrong_with_a_blackhole_is_said_in_the_words_of_ecs() {
 }
 
 #[test]
-fn what_is_wrong_with_an_impairment_is_said_in_the_words_of_ecs() {
+fn invalid_latency_and_loss_requests_get_ecs_error_messages() {
     let latency =
         |rest: &str| refusal(LATENCY, &format!(r#"{{"DelayMilliseconds":1,"JitterMilliseconds":0{rest}}}"#));
     assert_eq!(refusal(LATENCY, "{}"), "required parameter DelayMilliseconds is missing");
@@ -59,7 +59,7 @@ fn what_is_wrong_with_an_impairment_is_said_in_the_words_of_ecs() {
 }
 
 #[test]
-fn an_order_is_what_was_asked_for() {
+fn valid_requests_are_parsed() {
     let port = Port { traffic: Traffic::Ingress, protocol: "udp", number: 53 };
     let body = br#"{"Port":53,"Protocol":"udp","TrafficType":"ingress","SourcesToFilter":["10.0.0.0/8"]}"#;
     let spared = vec![Source { address: [10, 0, 0, 0].into(), prefix: 8 }];
@@ -79,7 +79,7 @@ fn an_order_is_what_was_asked_for() {
 }
 
 #[test]
-fn only_paths_of_ecs_have_a_title() {
+fn only_valid_ecs_paths_have_a_title() {
     assert_eq!(title(LATENCY, "status").as_deref(), Some("check status network-latency"));
     assert_eq!(title(BLACKHOLE_PORT, "start").as_deref(), Some("start network-blackhole-port"));
     assert_eq!((title("network-fire", "start"), title(LATENCY, "pause")), (None, None));

@@ -42,7 +42,7 @@ fn unqueue(interface: &str) -> Step {
 }
 
 #[test]
-fn a_blackhole_is_a_chain_that_spares_the_endpoint() {
+fn a_blackhole_is_a_chain_that_exempts_the_task_endpoint() {
     let port = Port { traffic: Traffic::Ingress, protocol: "tcp", number: 80 };
     let fault = Fault::BlackholePort { port, spared: vec![source("10.0.0.1")] };
     let expected = "\
@@ -60,7 +60,7 @@ table inet berth-fault-01234567-aa {
 }
 
 #[test]
-fn latency_is_a_chain_and_then_a_queue() {
+fn latency_adds_a_chain_and_then_a_qdisc() {
     let controllers = vec!["10.0.0.7:7400".parse().unwrap()];
     let steps = begin(&latency(), &Site { controllers, ..site() }, &Observed::default());
     let rules = "\
@@ -86,7 +86,7 @@ qdisc add dev eth0 parent be17:2 handle be18: netem limit 100000 delay 200ms 10m
 }
 
 #[test]
-fn a_fault_runs_when_all_of_it_is_there() {
+fn a_fault_counts_as_running_only_when_fully_installed() {
     let whole = observed(&[(TABLE, &["network-latency", "egress-tcp-80"])], &[("eth0", true)]);
     assert!(whole.runs(Subject::Latency) && whole.runs(hole(80)));
     assert!(!whole.runs(Subject::PacketLoss) && !whole.runs(hole(81)));
@@ -98,7 +98,7 @@ fn a_fault_runs_when_all_of_it_is_there() {
 }
 
 #[test]
-fn what_is_left_of_an_attempt_goes_before_the_next() {
+fn leftovers_of_a_failed_attempt_are_removed_before_the_next() {
     let left = observed(&[(TABLE, &["network-packet-loss"])], &[("eth0", false)]);
     let steps = begin(&latency(), &site(), &left);
     assert_eq!(steps[..2], [unqueue("eth0"), delete(TABLE)]);
@@ -106,7 +106,7 @@ fn what_is_left_of_an_attempt_goes_before_the_next() {
 }
 
 #[test]
-fn only_the_fault_that_is_meant_ends() {
+fn only_the_requested_fault_is_stopped() {
     let both = observed(&[(TABLE, &["network-latency", "egress-tcp-80"])], &[("eth0", true)]);
     assert_eq!(end(Subject::PacketLoss, &both), []);
     assert_eq!(end(hole(81), &both), []);
@@ -120,7 +120,7 @@ fn only_the_fault_that_is_meant_ends() {
 }
 
 #[test]
-fn what_a_task_left_is_swept_and_nothing_of_others() {
+fn sweep_removes_only_the_faults_of_stopped_tasks() {
     let (gone, there) = ("berth-fault-01234567-aa", "berth-fault-01234567-bb");
     let is_wanted = |table: &str| table == there;
     let late = observed(&[(gone, &["network-latency"]), (there, &["egress-tcp-80"])], &[("eth0", true)]);

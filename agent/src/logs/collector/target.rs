@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_named_by_a_url_of_a_host() {
+    fn a_collector_url_has_only_scheme_host_and_port() {
         for url in ["http://127.0.0.1:4317", "https://otlp.example.com", "https://[fd00::7]:4317/"] {
             assert!(url.parse::<Url>().is_ok(), "{url}");
         }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_read_as_other_exporters_read_them() {
+    fn headers_are_parsed_as_in_other_otlp_exporters() {
         let headers = Headers("Authorization=Basic%20dTpw==, x-scope-orgid = 7,".to_owned());
         let metadata = headers.metadata().expect("the headers are well-formed");
         let value = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_shows_what_headers_say() {
+    fn header_values_are_never_printed() {
         let headers = Headers("api-key=hunter2".to_owned());
         let metadata = headers.metadata().expect("the header is well-formed");
         let shown = format!(

@@ -48,7 +48,7 @@ fn texts(attributes: &[KeyValue]) -> BTreeMap<&str, String> {
 }
 
 #[test]
-fn an_event_is_a_record_with_the_time_and_the_position_that_it_always_has() {
+fn a_record_has_the_time_and_stable_position_of_its_event() {
     for (origin, source) in [(7, "stdout"), (1 << 48 | 1 << 32 | 7, "stderr")] {
         let event = ContainerLogEvent { origin, ..event(5, "hello") };
         let request =
@@ -63,7 +63,7 @@ fn an_event_is_a_record_with_the_time_and_the_position_that_it_always_has() {
 }
 
 #[test]
-fn a_container_is_told_by_the_names_that_others_give_to_the_same_things() {
+fn resource_attributes_follow_the_semantic_conventions() {
     let host = Host { name: "h1".to_owned(), zone: Some("a".to_owned()) };
     let labels = [
         (label::CONTAINER_NAME, "web"),
@@ -103,7 +103,7 @@ fn a_container_is_told_by_the_names_that_others_give_to_the_same_things() {
 }
 
 #[test]
-fn the_largest_batch_is_below_what_every_collector_takes() {
+fn the_largest_batch_fits_the_otlp_size_limit() {
     // Source: OTLP specification, "OTLP/gRPC Request".
     const MOST: usize = 4 << 20;
     let message = "x".repeat(LOG_BATCH_BYTES / LOG_EVENTS_PER_PUT - LOG_EVENT_OVERHEAD);
@@ -117,7 +117,7 @@ fn the_largest_batch_is_below_what_every_collector_takes() {
 }
 
 #[test]
-fn only_what_can_pass_is_tried_again_and_not_before_the_collector_says() {
+fn only_transient_errors_are_retried_after_the_requested_delay() {
     let asked = ErrorDetails::with_retry_info(Some(Duration::from_secs(30)));
     let throttled = |code| Status::with_error_details(code, "slow down", asked.clone());
     let mut broken = Status::unknown("transport error");
@@ -157,7 +157,7 @@ impl LogsService for Answers {
 }
 
 #[tokio::test]
-async fn a_batch_is_repeated_until_it_is_taken_in_part_or_refused() {
+async fn a_batch_is_retried_until_it_is_accepted_or_rejected() {
     let partial_success =
         Some(ExportLogsPartialSuccess { rejected_log_records: 1, error_message: "too old".to_owned() });
     let (shutdown, asked) = (Shutdown::new(), Arc::default());

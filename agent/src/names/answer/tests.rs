@@ -79,7 +79,7 @@ fn read(reply: &Reply) -> String {
 }
 
 #[test]
-fn the_healthy_ones_are_told_and_all_where_none_is() {
+fn returns_healthy_instances_or_all_if_none_is_healthy() {
     assert_eq!(read(&asked("api.prod", Rtype::A)), "NOERROR: api.prod A 100.64.0.1 | ");
     assert_eq!(read(&asked("API.Prod", Rtype::A)), "NOERROR: API.Prod A 100.64.0.1 | ");
     let all = "NOERROR: ill.prod A 100.64.0.3, ill.prod A 100.64.0.4 | ";
@@ -87,7 +87,7 @@ fn the_healthy_ones_are_told_and_all_where_none_is() {
 }
 
 #[test]
-fn a_name_without_such_a_record_is_there_all_the_same() {
+fn a_name_without_the_queried_type_is_not_nxdomain() {
     for (name, kind) in [
         ("api.prod", Rtype::AAAA),
         ("api.prod", Rtype::TXT),
@@ -101,7 +101,7 @@ fn a_name_without_such_a_record_is_there_all_the_same() {
 }
 
 #[test]
-fn ports_come_with_the_names_of_instances_and_their_addresses() {
+fn srv_responses_include_instance_names_and_addresses() {
     let told = "NOERROR: api.prod SRV 1 1 8080 t1.api.prod | t1.api.prod A 100.64.0.1";
     assert_eq!(read(&asked("api.prod", Rtype::SRV)), told);
     assert_eq!(
@@ -112,7 +112,7 @@ fn ports_come_with_the_names_of_instances_and_their_addresses() {
 }
 
 #[test]
-fn eight_are_told_at_a_time_and_each_gets_its_turn() {
+fn a_response_has_eight_instances_chosen_at_random() {
     let (table, mut seen) = (table(), BTreeMap::<String, u32>::new());
     for chance in 0..2_000_u64 {
         let reply = answer(
@@ -132,14 +132,14 @@ fn eight_are_told_at_a_time_and_each_gets_its_turn() {
 }
 
 #[test]
-fn what_is_not_the_clusters_is_asked_of_others() {
+fn external_names_are_forwarded() {
     assert_eq!(asked("example.com", Rtype::A), Reply::Elsewhere);
     assert_eq!(asked("www.shop.example", Rtype::A), Reply::Elsewhere, "others may know it");
     assert_eq!(read(&asked("api.shop.example", Rtype::A)), "NOERROR: api.shop.example A 100.64.0.5 | ");
 }
 
 #[test]
-fn load_balancers_are_reached_by_the_proxy_of_the_host_and_others_asked_without_one() {
+fn load_balancer_names_resolve_to_the_local_proxy_or_are_forwarded() {
     let asked = |name, has_proxy| answer(&question(name, Rtype::A), (&table(), has_proxy), 0, None);
     let here = "NOERROR: shop.elb.example A 169.254.176.0 | ";
     assert_eq!(read(&asked("shop.elb.example", true)), here);
@@ -150,7 +150,7 @@ fn load_balancers_are_reached_by_the_proxy_of_the_host_and_others_asked_without_
 }
 
 #[test]
-fn an_alias_is_told_with_what_it_leads_to() {
+fn a_cname_is_returned_with_the_records_of_its_target() {
     let Reply::Alias { name, ttl_s } = asked("db.prod", Rtype::A) else { panic!("it is an alias") };
     assert_eq!((name.as_str(), ttl_s), ("db.example.com", 5));
     let first = question("db.prod", Rtype::A);
@@ -167,7 +167,7 @@ fn an_alias_is_told_with_what_it_leads_to() {
 }
 
 #[test]
-fn an_alias_has_the_outcome_of_its_target() {
+fn a_cname_has_the_response_code_of_its_target() {
     let first = question("db.prod", Rtype::A);
     let outcome = |response: Vec<u8>| read(&Reply::Said(response)).split(':').next().unwrap().to_owned();
     let rows = [

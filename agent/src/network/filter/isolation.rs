@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_means_the_subnets_of_its_own_vpc() {
+    fn a_cidr_block_expands_to_the_subnets_of_its_own_vpc() {
         let rows = [
             ("10.0.0.0/16", "subnet_0 subnet_1 hosts"),
             ("10.0.2.0/24", "subnet_1"),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_is_closed_to_other_vpcs_and_an_outside_one_to_closed_subnets() {
+    fn listeners_block_other_vpcs_and_external_ones_block_closed_subnets() {
         let listener =
             |port, scope, vpc_id: &str| Listener { address: None, port, scope, vpc_id: vpc_id.to_owned() };
         let listeners = vec![

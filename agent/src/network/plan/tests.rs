@@ -100,7 +100,7 @@ fn a_task_has_a_link_a_neighbour_and_a_route() {
 }
 
 #[test]
-fn a_peer_of_the_same_network_is_a_plain_route_and_another_is_reached_over_the_overlay() {
+fn same_subnet_peers_are_routed_directly_and_others_over_the_overlay() {
     let settled = settle(
         &wanted(Vec::new(), vec![peer("100.64.1.0/24", "10.0.0.2"), peer("100.64.2.0/24", "10.9.0.2")]),
         host(),
@@ -113,7 +113,7 @@ fn a_peer_of_the_same_network_is_a_plain_route_and_another_is_reached_over_the_o
 }
 
 #[test]
-fn without_a_peer_elsewhere_there_is_no_overlay() {
+fn the_overlay_exists_only_for_peers_in_other_subnets() {
     let settled = settle(&wanted(Vec::new(), vec![peer("100.64.1.0/24", "10.9.0.2")]), host());
     assert!(settled.links.contains_key(OVERLAY));
     let settled = settle(&wanted(Vec::new(), vec![peer("100.64.1.0/24", "10.0.0.2")]), settled);
@@ -129,7 +129,7 @@ fn a_peer_that_is_this_host_needs_nothing() {
 }
 
 #[test]
-fn what_others_took_away_is_put_back() {
+fn externally_removed_state_is_restored() {
     let wanted =
         wanted(vec![task()], vec![peer("100.64.1.0/24", "10.0.0.2"), peer("100.64.2.0/24", "10.9.0.2")]);
     let whole = settle(&wanted, host());
@@ -151,14 +151,14 @@ fn what_others_took_away_is_put_back() {
 }
 
 #[test]
-fn what_nobody_needs_goes() {
+fn unused_links_and_routes_are_removed() {
     let whole = settle(&wanted(vec![task()], vec![peer("100.64.2.0/24", "10.9.0.2")]), host());
     let settled = settle(&wanted(Vec::new(), Vec::new()), whole);
     assert!(settled.links.is_empty() && settled.routes.is_empty() && settled.neighbours.is_empty());
 }
 
 #[test]
-fn before_a_controller_has_spoken_the_ways_to_others_stay() {
+fn routes_to_peers_stay_until_a_controller_sends_the_peers() {
     let peers = vec![peer("100.64.1.0/24", "10.0.0.2"), peer("100.64.2.0/24", "10.9.0.2")];
     let whole = settle(&wanted(vec![task()], peers), host());
     let unknown = Wanted { tasks: vec![task()], ..Wanted::default() };
@@ -176,7 +176,7 @@ fn a_peer_that_moved_is_found_at_its_new_address() {
 }
 
 #[test]
-fn where_the_network_drops_foreign_addresses_the_overlay_is_used_within_it_too() {
+fn overlay_only_uses_the_overlay_within_a_subnet_too() {
     let peers = vec![peer("100.64.1.0/24", "10.0.0.2")];
     let wanted = Wanted { overlay_only: true, ..wanted(Vec::new(), peers) };
     let settled = settle(&wanted, host());
@@ -189,7 +189,7 @@ fn encrypted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Wanted {
 }
 
 #[test]
-fn encrypted_peers_are_reached_through_tunnels_wherever_they_are() {
+fn encrypted_peers_are_reached_through_tunnels_in_any_subnet() {
     let peers =
         [("100.64.1.0/24", "10.0.0.2"), ("100.64.2.0/24", "10.9.0.2")].map(|(block, at)| peer(block, at));
     let open = settle(&wanted(Vec::new(), peers.to_vec()), host());
@@ -209,7 +209,7 @@ fn encrypted_peers_are_reached_through_tunnels_wherever_they_are() {
 }
 
 #[test]
-fn without_a_key_at_both_ends_there_is_no_way() {
+fn an_encrypted_peer_gets_no_route_unless_both_hosts_have_keys() {
     let unkeyed = peer("100.64.1.0/24", "10.0.0.2");
     assert_eq!(plan(&encrypted(Vec::new(), vec![unkeyed]), &host()), []);
     let unable = Wanted { public_key: None, ..encrypted(Vec::new(), vec![keyed(unkeyed, 2)]) };
@@ -219,7 +219,7 @@ fn without_a_key_at_both_ends_there_is_no_way() {
 }
 
 #[test]
-fn what_others_change_of_tunnels_is_changed_back() {
+fn external_changes_to_tunnels_are_reverted() {
     let peers =
         vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2), keyed(peer("100.64.2.0/24", "10.9.0.2"), 3)];
     let wanted = encrypted(vec![task()], peers);
@@ -246,7 +246,7 @@ fn what_others_change_of_tunnels_is_changed_back() {
 }
 
 #[test]
-fn a_peer_with_another_key_replaces_the_one_that_it_was() {
+fn a_new_key_of_a_peer_replaces_its_old_key() {
     let at = peer("100.64.1.0/24", "10.0.0.2");
     let before = settle(&encrypted(Vec::new(), vec![keyed(at, 2)]), host());
     let steps = plan(&encrypted(Vec::new(), vec![keyed(at, 3)]), &before);
@@ -255,7 +255,7 @@ fn a_peer_with_another_key_replaces_the_one_that_it_was() {
 }
 
 #[test]
-fn tunnels_go_with_the_last_peer_and_stay_while_nobody_has_spoken() {
+fn tunnels_are_removed_without_peers_but_stay_while_peers_are_unknown() {
     let whole = settle(&encrypted(vec![task()], vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2)]), host());
     let unknown = Wanted { tasks: vec![task()], ..Wanted::default() };
     assert_eq!(plan(&unknown, &whole), []);
@@ -264,7 +264,7 @@ fn tunnels_go_with_the_last_peer_and_stay_while_nobody_has_spoken() {
 }
 
 #[test]
-fn an_address_from_a_subnet_takes_the_way_of_its_instance() {
+fn a_subnet_address_is_routed_like_the_block_of_its_instance() {
     let peers =
         vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2), keyed(peer("100.64.2.0/24", "10.9.0.2"), 3)];
     let routed = BTreeMap::from([

@@ -251,12 +251,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_health_check_that_of_the_image_is_off() {
+    fn the_image_health_check_is_disabled_by_default() {
         assert_eq!(health_check(None).test, Some(vec!["NONE".to_owned()]));
     }
 
     #[test]
-    fn seconds_of_a_health_check_become_nanoseconds() {
+    fn health_check_seconds_become_nanoseconds() {
         let check =
             ecs::HealthCheck { command: vec!["true".to_owned()], interval: Some(7), ..Default::default() };
         let config = health_check(Some(&check));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_of_a_task_share_what_its_definition_says_with_the_one_that_holds_it() {
+    fn task_pid_and_ipc_modes_use_the_pause_container() {
         let holder = Launch { ipc_mode: ecs::IpcMode::Task, ..Default::default() };
         let member = Launch {
             pid_mode: ecs::PidMode::Task,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_without_a_path_of_its_own_is_where_it_is_on_the_host() {
+    fn a_device_without_a_container_path_uses_its_host_path() {
         let at = |container_path: Option<&str>| {
             let host_path = Some("/dev/null".to_owned());
             let container_path = container_path.map(str::to_owned);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_and_cpu_reach_docker_in_its_units() {
+    fn memory_and_cpu_are_converted_to_docker_units() {
         let definition = ecs::ContainerDefinition { memory_reservation: Some(64), ..Default::default() };
         let launch = Launch {
             definition,

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_lie_where_docker_has_its_containers() {
+    fn task_cgroups_are_under_dockers_parent_cgroup() {
         let two = SystemInfoCgroupVersionEnum::_2;
         let rows = [
             (Driver::CGROUPFS, None, "/sys/fs/cgroup/docker/berth_i_t"),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn without_groups_of_the_host_there_are_none() {
+    fn no_task_cgroups_without_a_cgroup_driver_or_when_rootless() {
         let none = about(Driver::NONE, SystemInfoCgroupVersionEnum::_2);
         assert!(place(&none, None).is_err());
         let mut rootless = about(Driver::SYSTEMD, SystemInfoCgroupVersionEnum::_2);

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_of_containerd_are_not_below_dockers_folder() {
+    fn the_containerd_image_store_is_outside_dockers_root_directory() {
         let about = |kind: &str| SystemInfo {
             docker_root_dir: Some("/data/docker".to_owned()),
             driver_status: Some(vec![vec!["driver-type".to_owned(), kind.to_owned()]]),

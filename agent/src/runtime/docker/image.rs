@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_pull_that_stalls_is_given_up() {
+    async fn a_stalled_pull_times_out() {
         let begun = tokio::time::Instant::now();
         let mut silent = futures::stream::pending::<Result<(), bollard::errors::Error>>();
         let refused = next_word(&mut silent, limits::PULL_INACTIVITY_TIMEOUT).await;
@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_unpacks_may_be_silent_for_longer_than_one_that_downloads() {
+    fn unpacking_has_a_longer_timeout_than_downloading() {
         assert!(patience_after("Download complete") > patience_after("Downloading"));
     }
 
     #[test]
-    fn a_port_in_the_registry_is_no_tag() {
+    fn a_registry_port_is_not_a_tag() {
         assert!(!has_tag_or_digest("registry:5000/web"));
         assert_eq!(registry("registry:5000/web"), "registry:5000");
         assert_eq!(registry("ghcr.io/shop/web:1"), "ghcr.io");

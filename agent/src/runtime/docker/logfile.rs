@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_follows_from_file_to_file_and_misses_nothing_that_is_there() {
+    fn a_reader_follows_rotations_without_losing_lines() {
         let docker = Docker { dir: tempfile::tempdir().unwrap() };
         docker.write(1, "one");
         let mut file = LogFile::open(&docker.path(0), 0).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_is_told_over_all_files() {
+    fn unread_bytes_are_counted_across_all_files() {
         let docker = Docker { dir: tempfile::tempdir().unwrap() };
         docker.write(1, "one");
         let mut file = LogFile::open(&docker.path(0), 0).unwrap();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_went_before_they_were_read_are_noticed() {
+    fn files_deleted_before_being_read_are_reported_as_a_gap() {
         let docker = Docker { dir: tempfile::tempdir().unwrap() };
         docker.write(1, "one");
         let mut file = LogFile::open(&docker.path(0), 0).unwrap();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_comes_back_begins_where_it_was() {
+    fn a_reopened_log_resumes_at_the_given_time() {
         let docker = Docker { dir: tempfile::tempdir().unwrap() };
         docker.write(1, "one");
         docker.rotate();

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_docker_login_left_is_found_for_its_registry_alone() {
+    fn docker_login_credentials_apply_only_to_their_registry() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.json");
         std::fs::write(&path, r#"{"auths": {"registry.example.com": {"auth": "YXBwOnMzY3JldA=="}}}"#)

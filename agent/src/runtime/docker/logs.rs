@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_is_taken_off_the_line() {
+    fn the_timestamp_is_split_from_the_line() {
         let (at_ns, bytes) = split_time(Bytes::from_static(b"1970-01-01T00:00:02.000000001Z hello world\n"));
         assert_eq!((at_ns, bytes.as_ref()), (2_000_000_001, b"hello world\n".as_slice()));
         let (at_ns, bytes) = split_time(Bytes::from_static(b"no time here\n"));

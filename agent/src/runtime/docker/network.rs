@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn docker_chooses_the_host_port_that_is_not_given() {
+    fn docker_chooses_an_unspecified_host_port() {
         let bindings = port_bindings(&launch(ecs::NetworkMode::Bridge), &[]);
         let host_port = |key: &str| bindings[key].as_ref().unwrap()[0].host_port.clone().unwrap();
         assert_eq!((host_port("80/tcp").as_str(), host_port("53/tcp").as_str()), ("8080", ""));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_reported_as_one_and_a_port_beside_it_for_itself() {
+    fn a_range_is_one_binding_and_adjacent_ports_stay_separate() {
         let ranges = Published::of_label("8000-8002:49200-49202/tcp");
         let bound = |port: u16| PortBinding {
             host_ip: Some("0.0.0.0".to_owned()),

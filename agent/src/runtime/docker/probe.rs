@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_what_people_mean() {
+    fn normalises_the_common_forms_of_a_health_check_command() {
         let rows: &[(&[&str], &[&str])] = &[
             (&["CMD", "/check", "-q"], &["CMD", "/check", "-q"]),
             (&["CMD-SHELL", "curl -f localhost || exit 1"], &["CMD-SHELL", "curl -f localhost || exit 1"]),

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_and_the_zero_is_none() {
+    fn timestamps_are_parsed_and_the_zero_time_is_none() {
         assert_eq!(unix_ms("1970-01-01T00:00:01.250164095Z"), Some(1_250));
         assert_eq!(unix_ms("0001-01-01T00:00:00Z"), None);
         assert_eq!(unix_ms("nonsense"), None);

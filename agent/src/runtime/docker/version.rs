@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_says_its_version_once() {
+    fn the_version_prefix_is_added_only_once() {
         let version = ClientVersion { major_version: 1, minor_version: 41 };
         let uri: Uri = "unix://2f72756e/containers/json?all=true".parse().unwrap();
         let told = versioned(&uri, version).unwrap();

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_combined_and_nonsense_is_ignored() {
+    fn parts_are_combined_and_unknown_parts_are_ignored() {
         let script = Script::of("sim/pull:3s/crash-after:250ms/ignore-term/whatever:x");
         assert_eq!(script.pull_latency, Duration::from_secs(3));
         assert_eq!(script.exit, Some((Duration::from_millis(250), 1)));

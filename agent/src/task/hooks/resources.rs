@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_are_limited_together_when_their_task_is_and_there_are_several() {
+    fn task_limits_apply_only_to_limited_tasks_with_several_containers() {
         let expected = TaskLimits { memory_mib: Some(64), cpu_units: Some(512), cpu_shares: 512 };
         assert_eq!(limits(Some("512"), Some("64"), &[0, 0]), Some(expected));
         assert_eq!(limits(Some("512"), Some("64"), &[0]), None, "its own limits are enough");
@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn without_units_of_its_own_a_task_weighs_what_its_containers_do() {
+    fn a_task_without_cpu_units_sums_its_containers_shares() {
         let weight =
             |cpu_of_each: &[i32]| limits(None, Some("64"), cpu_of_each).map(|limits| limits.cpu_shares);
         assert_eq!((weight(&[256, 512]), weight(&[0, 0])), (Some(768), Some(4)));
     }
 
     #[test]
-    fn gpus_are_dealt_out_in_the_order_of_the_containers() {
+    fn gpus_are_assigned_in_container_order() {
         let container = |name: &str, gpus: &str| ecs::ContainerDefinition {
             name: Some(name.to_owned()),
             resource_requirements: vec![ecs::ResourceRequirement {

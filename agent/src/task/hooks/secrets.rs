@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_controller_the_task_is_told_so_in_the_end() {
+    async fn fetching_secrets_times_out_without_a_controller() {
         let asked = fetch(&Controllers::default(), wire::GetContainerSecretsRequest::default()).await;
         assert!(asked.unwrap_err().starts_with("ResourceInitializationError: unable to pull secrets"));
     }

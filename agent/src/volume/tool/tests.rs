@@ -58,7 +58,7 @@ fn a_bad_archive_leaves_the_volume_as_it_was() {
 }
 
 #[test]
-fn an_abandoned_import_leaves_only_the_files_of_others() {
+fn an_abandoned_import_removes_only_its_own_files() {
     let (source, target) = (folder_with("rows", "1"), tempfile::tempdir().unwrap());
     tool("import", target.path(), &tool("export", source.path(), &[]).unwrap()).unwrap();
     assert_eq!(tool("abandon", target.path(), &[]).unwrap(), EMPTY.as_bytes());

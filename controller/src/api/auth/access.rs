@@ -86,14 +86,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_action_as_policies_do() {
+    fn a_denial_names_the_iam_action() {
         let principal = Principal::of_key("BKA1", Role::Agent);
         let refusal = check("/berth.ecs.v1.Tasks/RunTask", Some(&principal)).unwrap_err();
         assert_eq!(refusal.to_string(), "User: BKA1 is not authorized to perform: ecs:RunTask");
     }
 
     #[test]
-    fn every_role_has_its_own_calls() {
+    fn each_role_can_call_only_its_own_methods() {
         // Columns: the path, and whether it is allowed for users and tasks, for agents, and for peers.
         let rows = [
             ("/berth.ecs.v1.Tasks/RunTask", true, false, false),

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn opens_only_with_the_same_key_for_the_same_access_key() {
+    fn unsealing_needs_the_same_key_and_access_key_id() {
         let sealed = key('a').seal("BKU1", "secret", &Entropy::seeded(1));
         assert_eq!(key('a').unseal("BKU1", &sealed).as_deref(), Some("secret"));
         assert_eq!(key('b').unseal("BKU1", &sealed), None);
@@ -131,13 +131,13 @@ mod tests {
     }
 
     #[test]
-    fn sealing_twice_gives_other_bytes() {
+    fn sealing_twice_gives_different_ciphertexts() {
         let entropy = Entropy::seeded(1);
         assert_ne!(key('a').seal("BKU1", "secret", &entropy), key('a').seal("BKU1", "secret", &entropy));
     }
 
     #[test]
-    fn a_retired_key_opens_stored_values_and_no_token() {
+    fn a_retired_key_decrypts_stored_values_but_not_tokens() {
         let entropy = Entropy::seeded(1);
         let old = ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws").unwrap();
         let prepared = old.prepare(&[berth_process::identity::KeyKind::Sealing], &entropy).unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_key() {
+    fn rejects_malformed_keys() {
         for text in ["", "ab", &"x".repeat(64), &"a".repeat(65)] {
             assert_eq!(SealingKey::from_hex(text).err(), Some(NotASealingKey), "{text}");
         }

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_opens_for_its_own_key_only() {
+    fn a_token_is_valid_only_for_its_own_access_key_id() {
         let (key, entropy) = (SealingKey::from_hex(&"a".repeat(64)).unwrap(), Entropy::seeded(1));
         let claims = Claims { parent: "BKADMIN".to_owned(), until_unix_ms: 1_000, ..Claims::default() };
         let made = issue(&key, claims.clone(), &entropy);

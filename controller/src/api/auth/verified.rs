@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn forgets_with_time_and_with_the_secret() {
+    fn entries_expire_and_are_bound_to_the_secret() {
         let verified = Verified::default();
         verified.remember("token", b"sealed", &principal(), 0, 10_000);
         assert_eq!(verified.recall("token", b"sealed", 9_999), Some(principal()));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_no_more_than_its_bound() {
+    fn the_cache_size_is_bounded() {
         let verified = Verified::default();
         for number in 0..=VERIFIED_TOKENS {
             verified.remember(&number.to_string(), b"sealed", &principal(), 0, 10_000);

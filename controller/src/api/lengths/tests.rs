@@ -64,7 +64,7 @@ fn every_limit_admits_its_length_and_rejects_one_more() {
 }
 
 #[test]
-fn a_list_that_is_split_over_parts_of_a_message_is_counted_whole() {
+fn a_list_split_across_message_parts_is_counted_as_one() {
     let input = Kind::Message(operation("cloudwatch", "PutAlarmMuteRule").input);
     let half = encoded(input, &["MuteTargets", "AlarmNames"], 60).unwrap();
     assert!(
@@ -73,7 +73,7 @@ fn a_list_that_is_split_over_parts_of_a_message_is_counted_whole() {
 }
 
 #[test]
-fn members_without_a_limit_in_the_model_are_bounded_too() {
+fn fields_without_a_limit_in_the_aws_model_are_bounded() {
     let input = Kind::Message(operation("ecs", "RegisterTaskDefinition").input);
     let wide = encoded(input, &["containerDefinitions"], 60_000).unwrap();
     assert!(rejection("ecs", "RegisterTaskDefinition", &wide).contains("50000 structures"));
@@ -88,7 +88,7 @@ fn members_without_a_limit_in_the_model_are_bounded_too() {
 }
 
 #[test]
-fn a_small_damaged_request_passes_whenever_it_can_be_decoded() {
+fn a_small_corrupted_request_passes_if_it_can_be_decoded() {
     let dimensions = vec![watch::Dimension { name: Some("a".into()), value: Some("b".into()) }];
     let datum = watch::MetricDatum { dimensions, value: Some(1.0), values: vec![2.0], ..Default::default() };
     let whole = watch::PutMetricDataRequest { metric_data: vec![datum; 3], ..Default::default() };

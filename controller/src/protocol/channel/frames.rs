@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_read_however_they_are_cut() {
+    fn frames_are_decoded_however_the_input_is_split() {
         let sent = [
             &[1, 0, 0, 0, 3, 0, 0, 0][..],
             &[1, 2, 5, 0, 3, 0, 0, 0],
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_is_read_as_it_was() {
+    fn encoded_frames_round_trip() {
         let long = vec![7; PAYLOAD_BYTES + 1];
         let mut frames = Frames::default();
         frames.arrive(&bytes(5, &long));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_sends_no_frames_is_told_so() {
+    fn data_that_is_not_smux_is_an_error() {
         let mut frames = Frames::default();
         frames.arrive(b"GET / HTTP/1.1\r\n");
         assert_eq!(frames.next(), Err(NotFrames));

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_stands_where_the_client_looks_for_it() {
+    fn the_encoding_has_the_layout_that_the_plugin_expects() {
         let bytes = message().encode(0x0102);
         assert_eq!(&bytes[..4], &[0, 0, 0, 116]);
         assert_eq!(&bytes[4..36], b"output_stream_data              ");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_changed_is_no_message() {
+    fn truncated_or_modified_messages_are_rejected() {
         let bytes = message().encode(0);
         for length in 0..bytes.len() {
             assert!(Message::decode(bytes.slice(..length)).is_err(), "{length}");

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_share_a_channel_and_end_one_by_one() {
+    async fn connections_share_a_channel_and_close_independently() {
         let (sender, requests) = mpsc::channel(16);
         let mut outputs = carry(echo(), requests);
         sender.send(input([begin(3), begin(5)].concat().into())).await.unwrap();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_cannot_be_made_ends_alone() {
+    async fn a_failed_connection_does_not_affect_the_others() {
         let (sender, requests) = mpsc::channel(16);
         let refuse: Dial = Box::new(|number, requests| match number {
             3 => Box::pin(std::future::ready(Err(Status::unavailable("nobody listens")))),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_frame_ends_the_session_with_a_reason() {
+    async fn invalid_frames_end_the_session_with_an_error() {
         let (sender, requests) = mpsc::channel(16);
         let mut outputs = carry(echo(), requests);
         sender.send(input(Bytes::from_static(b"GET / HTTP/1.1"))).await.unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_takes_nothing_holds_up_nothing_that_comes_from_others() {
+    async fn a_stalled_connection_does_not_block_output_of_others() {
         let (sender, requests) = mpsc::channel(16);
         // Connection 3 never reads its input, and connection 5 produces output endlessly.
         let mixed: Dial = Box::new(|number, requests| {

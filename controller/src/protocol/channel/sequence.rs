@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_any_order_and_more_than_once_is_taken_once_and_in_order() {
+    fn reordered_and_duplicate_messages_are_delivered_once_in_order() {
         let mut incoming = Incoming::default();
         let mut taken = Vec::new();
         for sequence in [1, 0, 0, 1, 3, 4, 3, 2, 4, 5, 0] {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn early_ones_are_bounded() {
+    fn the_out_of_order_buffer_is_bounded() {
         let mut incoming = Incoming::default();
         let last = i64::try_from(EARLY).unwrap();
         assert!((1..=last).all(|sequence| incoming.arrive(&message(sequence)) == Arrival::Noted));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_not_acknowledged_is_sent_again_and_bounded() {
+    async fn unacknowledged_messages_are_resent_and_bounded() {
         let mut outgoing = Outgoing::default();
         for number in 0..WINDOW {
             assert!(outgoing.has_room());

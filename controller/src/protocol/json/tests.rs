@@ -42,7 +42,7 @@ fn to_json(name: &str, message: &impl Message) -> Value {
 }
 
 #[test]
-fn what_is_given_is_present_and_what_is_null_or_unknown_is_not() {
+fn zero_values_are_present_and_null_or_unknown_fields_are_absent() {
     let document = json!({"cluster": null, "desiredCount": 0, "serviceName": "", "madeUp": {"a": [1]}});
     let request: pb::CreateServiceRequest = from_json("CreateServiceRequest", &document).unwrap();
     let expected = pb::CreateServiceRequest {
@@ -54,7 +54,7 @@ fn what_is_given_is_present_and_what_is_null_or_unknown_is_not() {
 }
 
 #[test]
-fn an_empty_list_clears_where_absent_would_leave() {
+fn an_empty_list_differs_from_an_absent_one_in_an_update() {
     let given: pb::UpdateServiceRequest =
         from_json("UpdateServiceRequest", &json!({"placementStrategy": []})).unwrap();
     assert_eq!(given.placement_strategy.map(|list| list.items), Some(vec![]));
@@ -85,7 +85,7 @@ fn empty_values_of_a_task_definition_read_back_as_given() {
 }
 
 #[test]
-fn members_of_another_kind_are_named() {
+fn type_mismatch_errors_name_the_field() {
     let rows = [
         (json!({"count": "1"}), "STRING_VALUE cannot be converted to Integer at 'count'"),
         (json!({"count": 2.5}), "NUMBER_VALUE cannot be converted to Integer at 'count'"),
@@ -107,7 +107,7 @@ fn members_of_another_kind_are_named() {
 }
 
 #[test]
-fn a_value_outside_its_enum_is_refused_in_words_of_ecs() {
+fn an_invalid_enum_value_is_rejected_with_the_ecs_message() {
     let document = json!({"placementStrategy": [{"type": "spread"}, {"type": "pack"}]});
     let mistake = from_json::<pb::RunTaskRequest>("RunTaskRequest", &document).unwrap_err();
     let expected = "1 validation error detected: Value 'pack' at 'placementStrategy.2.member.type' failed to satisfy \
@@ -127,7 +127,7 @@ fn protocols_are_read_in_any_case() {
 }
 
 #[test]
-fn whole_numbers_may_have_a_point_and_times_may_be_texts() {
+fn integers_may_have_a_decimal_point_and_timestamps_may_be_strings() {
     let request: pb::RunTaskRequest = from_json("RunTaskRequest", &json!({"count": 2.0})).unwrap();
     assert_eq!(request.count, Some(2));
     let rows = [
@@ -143,7 +143,7 @@ fn whole_numbers_may_have_a_point_and_times_may_be_texts() {
 }
 
 #[test]
-fn times_are_numbers_and_empty_lists_of_an_answer_are_shown() {
+fn responses_have_numeric_timestamps_and_include_empty_lists() {
     let at = |nanos| Some(prost_types::Timestamp { seconds: 1_700_000_000, nanos });
     let task =
         pb::Task { started_at: at(0), stopped_at: at(7_000_000), version: Some(3), ..pb::Task::default() };
@@ -185,7 +185,7 @@ fn members_that_aws_does_not_have_are_neither_written_nor_read() {
 }
 
 #[test]
-fn no_member_of_the_schema_has_a_number_of_our_own() {
+fn the_schema_omits_berth_specific_fields() {
     let mut left_out = 0;
     for name in Schema::get().names() {
         let index = Schema::get().message(name).expect("the message is in the schema");
@@ -214,7 +214,7 @@ fn survives(name: &str, seed: u64) {
 }
 
 #[test]
-fn every_message_survives_the_way_to_json_and_back() {
+fn every_message_round_trips_through_json() {
     for name in Schema::get().names() {
         for seed in 0..8 {
             survives(name, seed);
@@ -224,13 +224,13 @@ fn every_message_survives_the_way_to_json_and_back() {
 
 proptest::proptest! {
     #[test]
-    fn any_message_survives_the_way_to_json_and_back(seed: u64, place: proptest::sample::Index) {
+    fn random_messages_round_trip_through_json(seed: u64, place: proptest::sample::Index) {
         let names: Vec<&str> = Schema::get().names().collect();
         survives(names[place.index(names.len())], seed);
     }
 
     #[test]
-    fn nothing_that_is_sent_makes_the_reader_panic(document: Vec<u8>, place: proptest::sample::Index) {
+    fn arbitrary_input_never_panics_the_reader(document: Vec<u8>, place: proptest::sample::Index) {
         let names: Vec<&str> = Schema::get().names().collect();
         let name = names[place.index(names.len())];
         // The result does not matter, as long as the reader does not panic.

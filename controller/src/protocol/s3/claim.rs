@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_presigned_url_takes_no_unsigned_headers_and_lasts_a_week_at_most() {
+    fn presigned_urls_reject_unsigned_headers_and_last_at_most_a_week() {
         let request = prepared(&format!("{PRESIGNED}604800"), &[]).unwrap().unwrap();
         assert_eq!(request.headers["x-amz-security-token"], "a+b");
         let copy = prepared(&format!("{PRESIGNED}60"), &[("x-amz-copy-source", "other/key")]);

@@ -65,7 +65,7 @@ fn matches_the_signature_of_botocore() {
 }
 
 #[test]
-fn what_is_not_signed_may_change_and_what_is_may_not() {
+fn only_unsigned_parts_of_a_request_may_change() {
     let original = signed(NOW_MS / 1_000);
     assert_eq!(check(&original, BODY, SECRET), Ok(()));
     let mismatch = "The request signature we calculated does not match";
@@ -85,7 +85,7 @@ fn what_is_not_signed_may_change_and_what_is_may_not() {
 }
 
 #[test]
-fn a_copy_is_good_for_five_minutes_in_both_directions() {
+fn a_signature_is_valid_for_five_minutes_in_both_directions() {
     let now = NOW_MS / 1_000;
     for age in [-300, 0, 300] {
         assert_eq!(check(&signed(now - age), BODY, SECRET), Ok(()), "{age}");
@@ -98,14 +98,14 @@ fn a_copy_is_good_for_five_minutes_in_both_directions() {
 }
 
 #[test]
-fn the_scope_has_to_fit_the_date() {
+fn the_credential_scope_must_match_the_request_date() {
     let mut request = signed(NOW_MS / 1_000);
     sign_again(&mut request, "20231113", "us-east-1", "host;x-amz-date;x-amz-target");
     assert!(message(check(&request, BODY, SECRET)).starts_with("Date in Credential scope does not match"));
 }
 
 #[test]
-fn what_makes_another_request_of_it_has_to_be_signed() {
+fn host_date_and_target_headers_must_be_signed() {
     for (headers, missing) in [
         ("content-type;host;x-amz-date", "x-amz-target"),
         ("content-type;x-amz-date;x-amz-target", "host"),
@@ -122,7 +122,7 @@ fn what_makes_another_request_of_it_has_to_be_signed() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_by_name() {
+fn malformed_headers_are_rejected_with_the_aws_exception() {
     let rows = [
         ("", "MissingAuthenticationTokenException"),
         ("Bearer abc", "MissingAuthenticationTokenException"),
@@ -151,7 +151,7 @@ fn what_cannot_be_read_is_refused_by_name() {
 
 proptest::proptest! {
     #[test]
-    fn nothing_that_is_sent_makes_the_parser_panic(value: String, date: String) {
+    fn arbitrary_input_never_panics_the_parser(value: String, date: String) {
         let prefixed = format!("{ALGORITHM} {value}");
         for value in [&value, &prefixed] {
             let _ = Authorization::parse(value);

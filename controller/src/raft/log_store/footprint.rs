@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_to_purge_leaves_no_more_than_asked() {
+    fn the_purge_index_leaves_at_most_the_given_bytes() {
         let mut footprint = footprint();
         assert_eq!(footprint.index_leaving(4 * STEP_BYTES), Some(5));
         footprint.purge(5);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_entries_never_count_too_little() {
+    fn the_size_is_never_underestimated_after_a_truncation() {
         let mut footprint = footprint();
         footprint.truncate(4);
         footprint.add(4, STEP);

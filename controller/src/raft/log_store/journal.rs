@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_in_full_is_read_up_to_what_was_not() {
+    fn records_are_read_up_to_the_first_torn_or_corrupt_one() {
         let bytes = journal(7, 3);
         let read_all = read(&bytes, 7);
         assert_eq!(committed(&read_all), [1, 2, 3]);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_generation_left_means_nothing() {
+    fn records_of_an_earlier_generation_are_ignored() {
         let (older, newer) = (journal(7, 3), journal(8, 1));
         let bytes = [&newer, &older[newer.len()..]].concat();
         assert_eq!(committed(&read(&bytes, 8)), [1]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_read() {
+    fn arbitrary_bytes_never_panic_the_reader() {
         let entropy = Entropy::seeded(11);
         for _ in 0..2_000 {
             let mut bytes = journal(0, 2);

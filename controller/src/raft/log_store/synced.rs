@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_is_there_again_and_a_damaged_note_says_nothing() {
+    fn the_watermark_survives_reopening_and_a_corrupt_one_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let mut synced = Synced::open(dir.path()).unwrap();
         assert_eq!(synced.noted(), Reach::default());
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_lowered_and_never_raised_by_what_is_cut_off() {
+    fn truncation_lowers_the_watermark_and_never_raises_it() {
         let dir = tempfile::tempdir().unwrap();
         let mut synced = Synced::open(dir.path()).unwrap();
         synced.note(reach(Some(10), 1)).unwrap();

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_written_is_never_dropped() {
+    fn unwritten_entries_are_never_evicted() {
         let half = LOG_TAIL_BYTES / 2 + 1;
         let mut tail = tail(0..4, half);
         assert_eq!(indexes(&tail.read(&(0..4), usize::MAX)), [0, 1, 2, 3]);

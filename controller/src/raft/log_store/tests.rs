@@ -69,7 +69,7 @@ fn damage(dir: &Path, position: impl Fn(&[u8]) -> usize) {
 }
 
 #[tokio::test]
-async fn entries_are_there_after_reopening() {
+async fn entries_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, mut store) = open(dir.path());
     store.blocking_append(entries(0..20, 100)).await.unwrap();
@@ -105,7 +105,7 @@ async fn large_entries_keep_out_of_unsynced_blob_files() {
 }
 
 #[tokio::test]
-async fn a_read_joins_what_is_on_disk_and_what_is_in_memory() {
+async fn a_read_combines_entries_on_disk_and_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let (_disk, mut store) = open(dir.path());
     let size = LOG_TAIL_BYTES / 8;
@@ -127,7 +127,7 @@ async fn a_read_joins_what_is_on_disk_and_what_is_in_memory() {
 }
 
 #[tokio::test]
-async fn an_entry_that_was_not_written_in_full_does_not_count() {
+async fn a_partially_written_entry_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, mut store) = open(dir.path());
     store.blocking_append(entries(0..3, 30_000)).await.unwrap();
@@ -148,7 +148,7 @@ async fn an_entry_that_was_not_written_in_full_does_not_count() {
 
 /// This happens when sled drops everything after an unreadable record, or when the disk is restored from an older copy.
 #[tokio::test]
-async fn a_log_that_ends_before_it_was_synced_to_is_refused() {
+async fn a_log_shorter_than_its_watermark_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (database, older) = (dir.path().join("raft"), dir.path().join("older"));
     let append = async |range| {
@@ -173,7 +173,7 @@ async fn a_log_that_ends_before_it_was_synced_to_is_refused() {
 }
 
 #[tokio::test]
-async fn what_only_the_journal_has_is_there_again_and_missed_once_it_is_damaged() {
+async fn journal_only_entries_are_replayed_and_their_loss_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let (_disk, mut store) = open(dir.path());
     store.blocking_append(entries(0..30, 100)).await.unwrap();
@@ -195,7 +195,7 @@ async fn what_only_the_journal_has_is_there_again_and_missed_once_it_is_damaged(
 }
 
 #[tokio::test]
-async fn what_follows_a_damaged_record_does_not_follow_the_next_one() {
+async fn records_behind_a_corrupt_one_are_not_revived_by_a_new_record() {
     let vote = |term| Vote::new(term, ControllerId::from(7));
     let dir = tempfile::tempdir().unwrap();
     let (_disk, mut store) = open(dir.path());
@@ -212,7 +212,7 @@ async fn what_follows_a_damaged_record_does_not_follow_the_next_one() {
 }
 
 #[tokio::test]
-async fn a_hole_in_the_log_is_refused() {
+async fn a_gap_in_the_log_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, mut store) = open(dir.path());
     store.blocking_append(entries(0..5, 10)).await.unwrap();

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_serves_who_asks_for_the_same_and_more() {
+    async fn a_pending_call_serves_retries_with_the_same_or_more_entries() {
         let pending = Pending::new(asked(1, 3, 5), Box::pin(std::future::pending()));
         assert!(pending.serves(&asked(1, 3, 5)) && pending.serves(&asked(1, 3, 9)));
         assert!(!pending.serves(&asked(1, 3, 4)), "entries may have been replaced");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_never_says_more_than_was_sent() {
+    fn a_response_never_acknowledges_more_than_was_sent() {
         let sent = asked(1, 3, 5);
         let answer = |asked| sent.answer(AppendEntriesResponse::Success, &asked);
         assert_eq!(answer(asked(1, 3, 5)), AppendEntriesResponse::Success);

@@ -88,13 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_decodes() {
+    fn a_snapshot_round_trips() {
         let bytes = encode(&meta(), b"state");
         assert_eq!(decode(&bytes), Ok((meta(), &b"state"[..])));
     }
 
     #[test]
-    fn every_torn_or_damaged_snapshot_is_refused() {
+    fn every_torn_or_damaged_snapshot_is_rejected() {
         let bytes = encode(&meta(), b"state");
         for length in 0..bytes.len() {
             assert!(decode(&bytes[..length]).is_err(), "cut at {length}");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_layout_is_named() {
+    fn a_newer_layout_version_is_reported() {
         let mut bytes = encode(&meta(), b"state");
         bytes[MAGIC.len() + 3] = 9;
         assert_eq!(decode(&bytes), Err(FormatError::Version { found: 9 }));

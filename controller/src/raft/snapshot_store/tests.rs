@@ -41,7 +41,7 @@ async fn read(snapshot: Snapshot) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_newest_snapshot_is_kept_and_read_again() {
+async fn the_newest_snapshot_is_retained_and_read_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let (store, newest) = open(&dir);
     assert_eq!((newest, store.current().unwrap().is_none()), (None, true));
@@ -54,7 +54,7 @@ async fn the_newest_snapshot_is_kept_and_read_again() {
 }
 
 #[tokio::test]
-async fn a_torn_snapshot_is_passed_over() {
+async fn a_torn_snapshot_is_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(&dir);
     store.save(meta(5), state(5)).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_torn_snapshot_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_snapshot_travels_byte_for_byte() {
+async fn a_snapshot_is_transferred_byte_for_byte() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (sender, receiver) = (open(&from).0, open(&to).0);
     let sent = read(sender.save(meta(5), state(5)).await.unwrap()).await;
@@ -85,7 +85,7 @@ async fn a_snapshot_travels_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn what_was_not_received_in_full_leaves_nothing_behind() {
+async fn a_partially_received_snapshot_leaves_no_files() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (sender, receiver) = (open(&from).0, open(&to).0);
     let sent = read(sender.save(meta(5), state(5)).await.unwrap()).await;

@@ -31,7 +31,7 @@ async fn a_write_through_any_controller_is_read_through_any_other() {
 }
 
 #[tokio::test]
-async fn controllers_of_the_first_release_are_understood() {
+async fn replication_works_with_controllers_of_the_first_release() {
     let mut cluster = Cluster::new(16);
     cluster.is_early = true;
     let controllers = cluster.of(3).await;
@@ -40,7 +40,7 @@ async fn controllers_of_the_first_release_are_understood() {
 }
 
 #[tokio::test]
-async fn what_is_decided_in_one_term_is_written_in_no_other() {
+async fn a_write_conditional_on_a_term_fails_in_any_other_term() {
     let controllers = Cluster::new(17).of(3).await;
     for (name, controller) in ["through the leader", "through a follower"].into_iter().zip(&controllers) {
         let proposer = controller.consensus.proposer();
@@ -57,7 +57,7 @@ async fn what_is_decided_in_one_term_is_written_in_no_other() {
 }
 
 #[tokio::test]
-async fn a_follower_writes_without_asking_only_if_its_view_is_current() {
+async fn a_follower_writes_without_a_read_index_only_if_its_view_is_current() {
     let controllers = Cluster::new(18).of(3).await;
     let (follower, proposer) = (&controllers[1], controllers[1].consensus.proposer());
     // Retry, because the leader appends entries after its election, which can make the follower's view stale.
@@ -90,7 +90,7 @@ async fn changes_arrive_at_every_controller() {
 }
 
 #[tokio::test]
-async fn writes_go_on_when_the_leader_is_lost() {
+async fn writes_continue_when_the_leader_is_lost() {
     let cluster = Cluster::new(3);
     let mut controllers = cluster.of(3).await;
     controllers[0].put("before").await.unwrap();
@@ -111,7 +111,7 @@ async fn writes_go_on_when_the_leader_is_lost() {
 }
 
 #[tokio::test]
-async fn a_controller_that_restarts_has_everything_again() {
+async fn a_restarted_controller_recovers_its_state() {
     let cluster = Cluster::new(4);
     let controller = cluster.bootstrap().await;
     for number in 0..20 {
@@ -129,7 +129,7 @@ async fn a_controller_that_restarts_has_everything_again() {
 }
 
 #[tokio::test]
-async fn a_controller_that_is_away_is_told_of_once() {
+async fn an_unreachable_controller_is_logged_once() {
     let captured = capture();
     let cluster = Cluster::new(9);
     let mut controllers = cluster.of(3).await;
@@ -177,7 +177,7 @@ async fn without_a_majority_nothing_is_written_and_nothing_stale_is_read() {
 }
 
 #[tokio::test]
-async fn without_a_leader_a_write_is_certainly_not_made() {
+async fn without_a_leader_a_write_fails_definitely() {
     let mut cluster = Cluster::new(6);
     cluster.config = impatient(cluster.config);
     let alone = cluster.start().await;
@@ -187,7 +187,7 @@ async fn without_a_leader_a_write_is_certainly_not_made() {
 }
 
 #[tokio::test]
-async fn writes_that_come_together_share_log_entries() {
+async fn concurrent_writes_share_log_entries() {
     const WRITES: u64 = 400;
     let controllers = Cluster::new(7).of(3).await;
     let first = controllers[0].consensus.view().revision();
@@ -228,7 +228,7 @@ async fn large_commands_arrive_whole() {
 }
 
 #[tokio::test]
-async fn large_commands_arrive_over_a_slow_line() {
+async fn large_commands_arrive_over_a_slow_link() {
     let mut cluster = Cluster::new(9);
     let bytes_per_heartbeat = 200_000;
     cluster.connector = slow_line::connector(bytes_per_heartbeat * 10);

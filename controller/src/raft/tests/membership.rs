@@ -14,7 +14,7 @@ fn by_id(consensus: &Consensus) -> BTreeMap<ControllerId, Member> {
 }
 
 #[tokio::test]
-async fn whoever_takes_part_is_listed() {
+async fn every_member_is_listed() {
     let controllers = Cluster::new(21).of(3).await;
     let members = by_id(&controllers[0].consensus);
     assert_eq!(members.len(), 3);
@@ -29,7 +29,7 @@ async fn whoever_takes_part_is_listed() {
 }
 
 #[tokio::test]
-async fn a_new_controller_gets_the_snapshot_when_the_log_is_gone() {
+async fn a_new_controller_gets_the_snapshot_when_the_log_is_purged() {
     let mut cluster = Cluster::new(22);
     cluster.config = with_small_log(cluster.config);
     let first = cluster.bootstrap().await;
@@ -52,7 +52,7 @@ async fn a_new_controller_gets_the_snapshot_when_the_log_is_gone() {
 }
 
 #[tokio::test]
-async fn a_removed_controller_is_gone_for_good() {
+async fn a_removed_controller_is_no_longer_a_member() {
     let cluster = Cluster::new(23);
     let mut controllers = cluster.of(3).await;
     let removed = controllers.pop().unwrap();
@@ -67,7 +67,7 @@ async fn a_removed_controller_is_gone_for_good() {
 }
 
 #[tokio::test]
-async fn a_change_that_was_interrupted_in_the_middle_is_finished() {
+async fn an_interrupted_membership_change_is_completed() {
     let controllers = Cluster::new(30).of(3).await;
     let raft = controllers[0].consensus.raft();
     let mut metrics = raft.metrics();
@@ -86,7 +86,7 @@ async fn a_change_that_was_interrupted_in_the_middle_is_finished() {
 }
 
 #[tokio::test]
-async fn a_leader_that_removes_itself_is_succeeded() {
+async fn a_new_leader_is_elected_when_the_leader_removes_itself() {
     let cluster = Cluster::new(24);
     let mut controllers = cluster.of(3).await;
     let leader = controllers.remove(0);
@@ -102,7 +102,7 @@ async fn a_leader_that_removes_itself_is_succeeded() {
 }
 
 #[tokio::test]
-async fn nobody_is_removed_when_the_rest_could_not_go_on() {
+async fn a_removal_that_would_lose_the_quorum_is_rejected() {
     let cluster = Cluster::new(25);
     let mut controllers = cluster.of(3).await;
     let silent = controllers.pop().unwrap();
@@ -169,7 +169,7 @@ async fn controllers_that_all_moved_find_each_other() {
 }
 
 #[tokio::test]
-async fn a_controller_set_up_anew_takes_the_place_of_the_one_that_was_there() {
+async fn a_reinstalled_controller_replaces_the_member_at_its_address() {
     let cluster = Cluster::new(30);
     let mut controllers = cluster.of(3).await;
     let (former, address) = {
@@ -184,7 +184,7 @@ async fn a_controller_set_up_anew_takes_the_place_of_the_one_that_was_there() {
 }
 
 #[tokio::test]
-async fn a_controller_of_another_cluster_is_not_let_in() {
+async fn a_controller_of_another_cluster_cannot_join() {
     let (ours, mut theirs) = (Cluster::new(27), Cluster::new(28));
     let first = ours.bootstrap().await;
     theirs.key = AccessKey { access_key_id: ours.key.access_key_id.clone(), ..theirs.key };

@@ -23,7 +23,7 @@ fn client(controller: &Controller, key: &AccessKey) -> PeerClient {
 }
 
 #[tokio::test]
-async fn only_the_controllers_own_key_opens_the_door() {
+async fn only_the_peer_key_is_accepted() {
     let cluster = Cluster::new(41);
     let controller = cluster.bootstrap().await;
     let wrong_secret = AccessKey { secret_access_key: "guessed".to_owned(), ..cluster.key.clone() };
@@ -45,7 +45,7 @@ async fn only_the_controllers_own_key_opens_the_door() {
 }
 
 #[tokio::test]
-async fn a_message_for_another_controller_is_refused() {
+async fn a_message_for_another_controller_is_rejected() {
     let cluster = Cluster::new(42);
     let controller = cluster.bootstrap().await;
     let mut client = client(&controller, &cluster.key);
@@ -56,7 +56,7 @@ async fn a_message_for_another_controller_is_refused() {
 }
 
 #[tokio::test]
-async fn who_does_not_lead_says_that_nothing_was_proposed() {
+async fn a_rejected_proposal_is_reported_as_not_proposed() {
     let cluster = Cluster::new(43);
     let controllers = cluster.of(2).await;
     let mut follower = client(&controllers[1], &cluster.key);
@@ -72,7 +72,7 @@ async fn who_does_not_lead_says_that_nothing_was_proposed() {
 }
 
 #[tokio::test]
-async fn a_controller_that_is_not_there_was_certainly_not_asked() {
+async fn a_proposal_to_an_unreachable_controller_fails_definitely() {
     let cluster = Cluster::new(44);
     let controller = cluster.bootstrap().await;
     let mut client = client(&controller, &cluster.key);
@@ -82,7 +82,7 @@ async fn a_controller_that_is_not_there_was_certainly_not_asked() {
 }
 
 #[tokio::test]
-async fn a_request_to_join_without_an_address_is_refused() {
+async fn a_join_request_without_an_id_or_address_is_rejected() {
     let cluster = Cluster::new(45);
     let controller = cluster.bootstrap().await;
     let mut client = client(&controller, &cluster.key);

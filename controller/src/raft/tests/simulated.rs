@@ -236,7 +236,7 @@ fn run_seeds(left: &Mutex<Range<u64>>) {
 }
 
 #[test]
-fn what_was_acknowledged_survives_partitions_and_crashes() {
+fn acknowledged_writes_survive_partitions_and_crashes() {
     let left = Mutex::new(seeds());
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(|| run_seeds(&left)))));
@@ -256,19 +256,19 @@ fn violation(bug: Bug) -> String {
 }
 
 #[test]
-fn a_read_of_whatever_is_there_is_found() {
+fn a_stale_read_is_detected() {
     let text = violation(Bug::StaleReads);
     assert!(text.contains("read a state without"), "{text}");
 }
 
 #[test]
-fn a_write_that_was_validated_on_a_stale_view_is_found() {
+fn a_write_validated_on_a_stale_view_is_detected() {
     let text = violation(Bug::StaleWrites);
     assert!(text.contains("validated a write without"), "{text}");
 }
 
 #[test]
-fn a_commit_before_the_leaders_sync_is_found() {
+fn a_commit_before_the_leaders_sync_is_detected() {
     let text = violation(Bug::EarlyCommits);
     assert!(text.contains("is visible, and synced on"), "{text}");
 }

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_whom_it_is_for() {
+    fn names_algorithms_and_validity_are_parsed() {
         let (certificate, key) = made();
         let read = read(&request(&certificate, &key)).expect("the key matches the certificate");
         assert_eq!(read.spec.subject_alternative_names, ["shop.example", "*.shop.example"]);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused() {
+    fn invalid_or_mismatched_input_is_rejected() {
         let ((certificate, key), (_, other)) = (made(), made());
         let two = format!("{certificate}{certificate}");
         let rows = [

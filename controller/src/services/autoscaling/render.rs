@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn console_output_loses_what_xml_cannot_carry() {
+    fn characters_that_xml_forbids_are_removed() {
         assert_eq!(printable("\u{1b}[0mboot\u{0}\r\n<é>\u{ffff}"), "[0mboot\n<é>");
     }
 }

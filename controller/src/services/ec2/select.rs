@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_join_to_the_whole() {
+    fn pagination_returns_every_item_in_order() {
         let all = || ["c", "a", "b"].map(zone).to_vec();
         let (mut seen, mut token) = (Vec::new(), None);
         loop {
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_and_filters_that_do_not_exist_are_refused() {
+    fn unknown_ids_and_invalid_filters_are_rejected() {
         let ask = |ids: &[&str], filters: &[pb::Filter]| {
             let ids: Vec<String> = ids.iter().map(|id| (*id).to_owned()).collect();
             let found = select(vec![zone("a"), zone("b")], &Asked { ids: &ids, filters, ..Asked::default() });

@@ -224,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_parameter_is_found_whatever_the_others_hold(scope in "[ -!#-~]*", realm in "[ -!#-~]*") {
+        fn a_challenge_parameter_is_found_whatever_the_others_contain(scope in "[ -!#-~]*", realm in "[ -!#-~]*") {
             let challenge = format!(r#"Bearer scope="{scope}", error=none,Realm = "{realm}",service="x""#);
             prop_assert_eq!(challenge_parameter(&challenge, "realm"), Some(realm.as_str()));
             prop_assert_eq!(challenge_parameter(&challenge, "service"), Some("x"));

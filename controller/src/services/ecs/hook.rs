@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_clear_answer_is_a_success() {
+    fn only_an_explicit_succeeded_status_is_a_success() {
         let rows = [
             (r#"{"hookStatus":"SUCCEEDED"}"#, Answer::Over(HookStatus::Succeeded, String::new())),
             (r#"{"hookStatus":"FAILED"}"#, failed("It responded with FAILED.".into())),

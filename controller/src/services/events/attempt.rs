@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_end_with_the_policy_the_age_or_a_permanent_error() {
+    fn retries_stop_at_the_retry_limit_max_age_or_a_permanent_error() {
         let (began, seconds) = (Timestamp::from_unix_ms(1_000_000), Duration::from_secs);
         let retry = Retry { retries: 3, max_age_seconds: 60 };
         let target = Arc::new(Target { retry, ..Target::plain(Destination::Topic(String::new())) });

@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_from_an_event_stay_within_their_place_in_the_request() {
+    fn event_values_cannot_inject_into_other_parts_of_the_request() {
         let build = |value: &str, header: &str| {
             let target = Arc::new(Target::plain(Destination::Topic(String::new())));
             let event = serde_json::json!({"a": value}).to_string();

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_shown_once_and_none_that_was_there_before() {
+    fn shows_each_event_once_and_skips_events_from_before_the_session() {
         let mut shown = Shown::default();
         let first = shown.news(vec![event(30, 100), event(20, 100), event(10, 99)], 100, 0);
         assert_eq!(texts(&first), ["20", "30"]);

@@ -144,7 +144,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn every_range_is_read_back(points in [near_boundaries(), near_boundaries(), near_boundaries()], frame in 999..200_000_usize) {
+        fn every_range_decrypts_to_the_original_bytes(points in [near_boundaries(), near_boundaries(), near_boundaries()], frame in 999..200_000_usize) {
             let mut points = points;
             points.sort_unstable();
             let [start, end, size] = points;

@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_typed_for_a_task_stands_in_the_place_of_a_secret() {
+    fn an_environment_override_replaces_a_secret() {
         let secret =
             |name: &str| ecs::Secret { name: Some(name.to_owned()), value_from: Some("db".to_owned()) };
         let container = ecs::ContainerDefinition {
@@ -235,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_equal_names_counts_in_a_file_and_the_first_file_that_has_it() {
+    fn the_last_value_in_a_file_and_the_first_file_win() {
         let found = file_variables(&["A=1\nB=1\nA=2", "A=3\nC=3"].map(str::to_owned));
         let expected = [("A", "2"), ("B", "1"), ("C", "3")];
         assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     }
 
     #[test]
-    fn files_of_an_override_are_there_instead_of_those_of_the_definition() {
+    fn override_files_replace_the_files_of_the_definition() {
         let file = |name: &str| ecs::EnvironmentFile {
             value: Some(name.to_owned()),
             ..ecs::EnvironmentFile::default()

@@ -213,10 +213,10 @@ cases!(
         assert_eq!(answer.controllers.len(), 2);
         assert_eq!((answer.aws_address.as_str(), answer.aws_tls), ("127.0.0.1:7402", false));
     }),
-    (RemoveController, Answered, a_controller_is_taken_out_by_its_id, async |controller| {
+    (RemoveController, Answered, a_controller_is_removed_by_its_id, async |controller| {
         controller.admin().remove_controller(remove("0a")).await.unwrap();
     }),
-    (RemoveController, Refused, the_rest_must_be_a_majority, async |controller| {
+    (RemoveController, Refused, rejects_removing_a_needed_or_unknown_controller, async |controller| {
         let mut client = controller.admin();
         let message = "Too few would be left.";
         let answer = client.remove_controller(remove("0b")).await;
@@ -231,11 +231,11 @@ cases!(
         let reset = reset.into_inner();
         assert_eq!((reset.previous_time.unwrap().seconds, reset.time.unwrap().seconds), (9, 2));
     }),
-    (ListReconcilers, Answered, reconcilers_say_what_they_did, async |controller| {
+    (ListReconcilers, Answered, reconcilers_report_their_rounds, async |controller| {
         let answer = controller.admin().list_reconcilers(pb::ListReconcilersRequest {}).await.unwrap();
         assert_eq!(answer.into_inner().reconcilers[0].rounds, 3);
     }),
-    (OpenConduit, Answered, what_is_typed_reaches_the_command_and_its_end_the_caller, async |controller| {
+    (OpenConduit, Answered, exec_forwards_input_output_and_the_exit_code, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();
@@ -247,7 +247,7 @@ cases!(
         assert_eq!((outputs[0].bytes.as_slice(), outputs[1].exit_code), (b"hello".as_slice(), Some(3)));
         assert_eq!(outputs.len(), 2);
     }),
-    (OpenConduit, Refused, nothing_runs_in_what_is_not_there_or_does_not_agree, async |controller| {
+    (OpenConduit, Refused, exec_rejects_unknown_targets_and_tasks_without_exec, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();
@@ -264,7 +264,7 @@ cases!(
             assert!(text.starts_with(expected), "{text}");
         }
     }),
-    (ReadLogs, Answered, the_agent_of_the_task_is_asked, async |controller| {
+    (ReadLogs, Answered, logs_are_read_from_the_tasks_agent, async |controller| {
         controller.define(small_definition("small")).await;
         let instance = controller.join("a").await;
         let task = controller.run("small").await;
@@ -287,7 +287,7 @@ cases!(
         );
         assert_eq!((&chunks[0].task_id, chunks[0].container.as_str()), (&id_of(&task).to_string(), "main"));
     }),
-    (SaveBackup, Answered, the_state_comes_whole, async |controller| {
+    (SaveBackup, Answered, a_backup_contains_the_state, async |controller| {
         controller.define(small_definition("small")).await;
         let stream =
             controller.admin().save_backup(pb::SaveBackupRequest::default()).await.unwrap().into_inner();
@@ -298,7 +298,7 @@ cases!(
         let state = berth_model::state::Installation::decode_snapshot(state).unwrap();
         assert_eq!(state.task_definitions().count(), 1);
     }),
-    (ReadUsage, Answered, the_agent_of_the_task_is_asked_what_it_uses, async |controller| {
+    (ReadUsage, Answered, usage_is_read_from_the_tasks_agent, async |controller| {
         controller.define(small_definition("small")).await;
         let instance = controller.join("a").await;
         let task = controller.run("small").await;
@@ -314,14 +314,14 @@ cases!(
             (60, &id_of(&task).to_string())
         );
     }),
-    (ReadUsage, Refused, nobody_is_asked_about_a_task_that_is_not_there, async |controller| {
+    (ReadUsage, Refused, usage_of_an_unknown_task_is_an_error, async |controller| {
         let mut client = controller.admin();
         let unknown = pb::ReadUsageRequest { task: "0".repeat(32), ..Default::default() };
         assert_eq!(refusal(client.read_usage(unknown).await).1, "The referenced task was not found.");
         let cluster = pb::ReadUsageRequest { cluster: "nowhere".into(), ..Default::default() };
         assert_eq!(exception(client.read_usage(cluster).await), "ClusterNotFoundException");
     }),
-    (DescribeLoad, Answered, what_runs_is_told_with_what_it_reserves, async |controller| {
+    (DescribeLoad, Answered, load_lists_running_tasks_with_their_reservations, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let id = id_of(&controller.run("small").await);
@@ -336,12 +336,12 @@ cases!(
         );
         assert!(told.tasks[0].reserved_memory_mib > 0 && told.memory_mib > 0, "{told:?}");
     }),
-    (DescribeLoad, Refused, a_cluster_that_is_not_there_has_no_load, async |controller| {
+    (DescribeLoad, Refused, load_of_an_unknown_cluster_is_an_error, async |controller| {
         let cluster = pb::DescribeLoadRequest { cluster: "nowhere".into() };
         let answer = controller.admin().describe_load(cluster).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");
     }),
-    (ReadLogs, Refused, there_is_nothing_to_read_of_what_is_not_there, async |controller| {
+    (ReadLogs, Refused, logs_of_an_unknown_task_or_container_are_an_error, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         let task = controller.run("small").await.task_arn.unwrap();

@@ -77,29 +77,35 @@ cases!(
         let answer = client(&controller).discover_poll_endpoint(request).await.unwrap().into_inner();
         assert!(answer.endpoint().starts_with("https://"), "{answer:?}");
     }),
-    (DiscoverPollEndpoint, Refused, an_instance_that_is_named_is_there, async |controller| {
+    (DiscoverPollEndpoint, Refused, rejects_an_unknown_instance, async |controller| {
         let request = pb::DiscoverPollEndpointRequest {
             container_instance: Some("0".repeat(32)),
             ..pb::DiscoverPollEndpointRequest::default()
         };
         assert_eq!(exception(client(&controller).discover_poll_endpoint(request).await), "ClientException");
     }),
-    (SubmitTaskStateChange, Answered, what_is_known_is_acknowledged, async |controller| {
+    (SubmitTaskStateChange, Answered, an_unchanged_task_status_is_acknowledged, async |controller| {
         let task = running(&controller).await;
         let answer = client(&controller).submit_task_state_change(of_task(&task, "RUNNING")).await;
         assert_eq!(answer.unwrap().into_inner().acknowledgment(), "ACCEPT");
     }),
-    (SubmitTaskStateChange, Refused, only_a_session_brings_news, async |controller| {
+    (SubmitTaskStateChange, Refused, a_new_task_status_is_rejected_outside_a_session, async |controller| {
         let task = running(&controller).await;
         let answer = client(&controller).submit_task_state_change(of_task(&task, "STOPPED")).await;
         assert_eq!(exception(answer), "UnsupportedFeatureException");
     }),
-    (SubmitContainerStateChange, Answered, what_is_known_of_a_container_is_too, async |controller| {
-        let task = running(&controller).await;
-        let answer = client(&controller).submit_container_state_change(of_container(&task, "RUNNING")).await;
-        assert_eq!(answer.unwrap().into_inner().acknowledgment(), "ACCEPT");
-    }),
-    (SubmitContainerStateChange, Refused, a_task_that_is_named_is_there, async |controller| {
+    (
+        SubmitContainerStateChange,
+        Answered,
+        an_unchanged_container_status_is_acknowledged,
+        async |controller| {
+            let task = running(&controller).await;
+            let answer =
+                client(&controller).submit_container_state_change(of_container(&task, "RUNNING")).await;
+            assert_eq!(answer.unwrap().into_inner().acknowledgment(), "ACCEPT");
+        }
+    ),
+    (SubmitContainerStateChange, Refused, rejects_an_unknown_task, async |controller| {
         let answer =
             client(&controller).submit_container_state_change(of_container(&"0".repeat(32), "X")).await;
         assert_eq!(refusal(answer).1, "The referenced task was not found.");
@@ -110,7 +116,7 @@ cases!(
         let answer = client(&controller).submit_attachment_state_changes(request).await;
         assert_eq!(exception(answer), "UnsupportedFeatureException");
     }),
-    (ExecuteCommand, Refused, a_task_without_the_feature_gets_the_words_of_ecs, async |controller| {
+    (ExecuteCommand, Refused, a_task_without_exec_gets_the_ecs_error_message, async |controller| {
         let task = running(&controller).await;
         let mut client = CommandsClient::new(controller.signed());
         let (name, text) = refusal(client.execute_command(command(&task, None)).await);
@@ -122,7 +128,7 @@ cases!(
         let (_, text) = refusal(client.execute_command(command(&task, Some("none"))).await);
         assert!(text.starts_with("The container name that you specified doesn't match"), "{text}");
     }),
-    (ExecuteCommand, Answered, a_session_leads_to_the_container_for_a_minute, async |controller| {
+    (ExecuteCommand, Answered, a_session_token_is_valid_for_a_minute, async |controller| {
         let task = enabled(&controller).await;
         let described = pb::DescribeTasksRequest { tasks: vec![task.clone()], ..Default::default() };
         let described = controller.tasks().describe_tasks(described).await.unwrap().into_inner();
@@ -154,7 +160,7 @@ cases!(
         let other = session.token_value().replace(&session.token_value()[20..24], "AAAA");
         assert!(controller.api.authenticator().granted(&other, controller.clock.unix_ms()).is_none());
     }),
-    (ExecuteCommand, Refused, a_task_whose_agent_is_away_is_not_connected, async |controller| {
+    (ExecuteCommand, Refused, a_disconnected_agent_gives_target_not_connected, async |controller| {
         let task = enabled(&controller).await;
         let instance = controller.view().task(task.parse().unwrap()).unwrap().instance;
         let away = Command::SetInstanceConnected { id: instance, connected: false };
@@ -166,13 +172,13 @@ cases!(
         let described = controller.tasks().describe_tasks(described).await.unwrap().into_inner();
         assert_eq!(described.tasks[0].containers[0].managed_agents[0].last_status(), "STOPPED");
     }),
-    (UpdateContainerAgent, Refused, there_never_is_an_update, async |controller| {
+    (UpdateContainerAgent, Refused, no_agent_update_is_ever_available, async |controller| {
         let instance = controller.join("a").await.to_string();
         let request = pb::UpdateContainerAgentRequest { container_instance: Some(instance), cluster: None };
         let answer = controller.instances().update_container_agent(request).await;
         assert_eq!(exception(answer), "NoUpdateAvailableException");
     }),
-    (ListServicesByNamespace, Answered, services_that_meet_in_a_namespace_are_listed, async |controller| {
+    (ListServicesByNamespace, Answered, services_are_listed_by_namespace, async |controller| {
         let defaults = pb::ClusterServiceConnectDefaultsRequest { namespace: Some("shop".into()) };
         let request = pb::UpdateClusterRequest {
             cluster: Some("default".into()),
@@ -203,7 +209,7 @@ cases!(
         let [arn] = found.service_arns.as_slice() else { panic!("{found:?}") };
         assert!(arn.ends_with(":service/default/in"), "{arn}");
     }),
-    (ListServicesByNamespace, Refused, a_namespace_that_is_not_there_has_no_services, async |controller| {
+    (ListServicesByNamespace, Refused, rejects_an_unknown_namespace, async |controller| {
         let request = pb::ListServicesByNamespaceRequest {
             namespace: Some("shop".into()),
             ..pb::ListServicesByNamespaceRequest::default()

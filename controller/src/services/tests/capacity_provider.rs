@@ -50,7 +50,7 @@ fn delete(name: &str) -> pb::DeleteCapacityProviderRequest {
 
 cases!(
     "ecs",
-    (CreateCapacityProvider, Answered, what_is_not_said_is_filled_in, async |controller| {
+    (CreateCapacityProvider, Answered, omitted_settings_get_defaults, async |controller| {
         let made = make(&controller, "spot").await;
         let arn = "arn:aws:ecs:us-east-1:000000000000:capacity-provider/spot";
         assert_eq!(made.capacity_provider_arn.as_deref(), Some(arn));
@@ -58,7 +58,7 @@ cases!(
         let scaling = made.auto_scaling_group_provider.unwrap().managed_scaling.unwrap();
         assert_eq!((scaling.target_capacity(), scaling.instance_warmup_period()), (100, 300));
     }),
-    (CreateCapacityProvider, Refused, names_are_free_and_not_awss_own, async |controller| {
+    (CreateCapacityProvider, Refused, rejects_duplicate_reserved_and_invalid_names, async |controller| {
         make(&controller, "spot").await;
         for name in ["spot", "aws-x", "FargateX", "a b", ""] {
             let answer = client(&controller).create_capacity_provider(named(name)).await;
@@ -71,7 +71,7 @@ cases!(
         let answer = client(&controller).create_capacity_provider(managed).await;
         assert_eq!(exception(answer), "InvalidParameterException", "it has both kinds of settings");
     }),
-    (DescribeCapacityProviders, Answered, those_of_every_account_are_there_too, async |controller| {
+    (DescribeCapacityProviders, Answered, built_in_providers_are_described_too, async |controller| {
         make(&controller, "spot").await;
         let request = pb::DescribeCapacityProvidersRequest::default();
         let answer = client(&controller).describe_capacity_providers(request).await.unwrap().into_inner();
@@ -93,7 +93,7 @@ cases!(
         let answer = client(&controller).describe_capacity_providers(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (UpdateCapacityProvider, Answered, what_is_not_given_stays, async |controller| {
+    (UpdateCapacityProvider, Answered, omitted_settings_are_unchanged, async |controller| {
         make(&controller, "spot").await;
         let scaling = pb::ManagedScaling { target_capacity: Some(80), ..pb::ManagedScaling::default() };
         let update = pb::AutoScalingGroupProviderUpdate {
@@ -111,7 +111,7 @@ cases!(
         let scaling = group.managed_scaling.unwrap();
         assert_eq!((scaling.target_capacity(), scaling.maximum_scaling_step_size()), (80, 10_000));
     }),
-    (UpdateCapacityProvider, Refused, those_of_every_account_stay_as_they_are, async |controller| {
+    (UpdateCapacityProvider, Refused, built_in_providers_cannot_be_updated, async |controller| {
         let request = pb::UpdateCapacityProviderRequest {
             name: Some("FARGATE".into()),
             ..pb::UpdateCapacityProviderRequest::default()
@@ -119,14 +119,14 @@ cases!(
         let answer = client(&controller).update_capacity_provider(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DeleteCapacityProvider, Answered, what_is_deleted_is_shown_once_more, async |controller| {
+    (DeleteCapacityProvider, Answered, delete_returns_the_deleted_provider, async |controller| {
         make(&controller, "spot").await;
         let answer = client(&controller).delete_capacity_provider(delete("spot")).await.unwrap().into_inner();
         let shown = answer.capacity_provider.unwrap();
         assert_eq!(shown.update_status(), pb::CapacityProviderUpdateStatus::DeleteInProgress);
         assert!(controller.view().capacity_provider("spot").is_none());
     }),
-    (DeleteCapacityProvider, Refused, what_a_cluster_uses_stays, async |controller| {
+    (DeleteCapacityProvider, Refused, a_provider_in_use_cannot_be_deleted, async |controller| {
         make(&controller, "spot").await;
         client(&controller).put_cluster_capacity_providers(of_cluster(&["spot"], &[])).await.unwrap();
         let (name, text) = refusal(client(&controller).delete_capacity_provider(delete("spot")).await);

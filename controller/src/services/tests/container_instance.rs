@@ -95,12 +95,12 @@ cases!(
             assert_eq!(controller.view().instances().count(), 1);
         }
     ),
-    (RegisterContainerInstance, Refused, an_instance_joins_a_cluster_that_is_there, async |controller| {
+    (RegisterContainerInstance, Refused, registration_rejects_an_unknown_cluster, async |controller| {
         let request = pb::RegisterContainerInstanceRequest { cluster: Some("nowhere".into()), ..offer("a") };
         let answer = controller.instances().register_container_instance(request).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");
     }),
-    (DescribeContainerInstances, Answered, tasks_take_from_what_remains, async |controller| {
+    (DescribeContainerInstances, Answered, tasks_reduce_the_remaining_resources, async |controller| {
         controller.define(web_definition()).await;
         let id = controller.join("a").await.to_string();
         controller.run("web").await;
@@ -113,7 +113,7 @@ cases!(
         assert_eq!((instance.running_tasks_count, instance.pending_tasks_count), (Some(0), Some(1)));
         assert_eq!(instance.version, Some(2));
     }),
-    (DescribeContainerInstances, Answered, health_and_tags_are_asked_for, async |controller| {
+    (DescribeContainerInstances, Answered, health_is_included_only_on_request, async |controller| {
         let id = controller.join("a").await;
         controller.consensus.apply(Command::SetInstanceConnected { id, connected: false }).unwrap();
         let unknown = format!("{:032x}", 9);
@@ -151,7 +151,7 @@ cases!(
         let rest = controller.instances().list_container_instances(request).await.unwrap().into_inner();
         assert_eq!((rest.container_instance_arns.len(), rest.next_token), (1, None));
     }),
-    (ListContainerInstances, Refused, an_expression_that_cannot_be_read, async |controller| {
+    (ListContainerInstances, Refused, rejects_an_invalid_filter_expression, async |controller| {
         let request = pb::ListContainerInstancesRequest {
             filter: Some("attribute:ecs.availability-zone = a".into()),
             ..Default::default()
@@ -188,28 +188,40 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (DeregisterContainerInstance, Answered, by_force_its_tasks_are_over, async |controller| {
-        controller.define(small_definition("small")).await;
-        let id = controller.join("a").await.to_string();
-        let task = controller.run("small").await;
-        let answer =
-            controller.instances().deregister_container_instance(deregister(&id, true)).await.unwrap();
-        let instance = answer.into_inner().container_instance.unwrap();
-        assert_eq!((instance.status(), instance.agent_connected), ("INACTIVE", Some(false)));
-        let request = pb::DescribeTasksRequest { tasks: vec![task.task_arn.unwrap()], ..Default::default() };
-        let answer = controller.tasks().describe_tasks(request).await.unwrap().into_inner();
-        assert_eq!(answer.tasks[0].last_status.as_deref(), Some("STOPPED"));
-        assert_eq!(answer.tasks[0].containers[0].last_status(), "STOPPED");
-        assert_eq!(answer.tasks[0].connectivity(), pb::Connectivity::Disconnected);
-    }),
-    (DeregisterContainerInstance, Refused, an_instance_with_tasks_stays, async |controller| {
-        controller.define(small_definition("small")).await;
-        let id = controller.join("a").await.to_string();
-        controller.run("small").await;
-        let mut client = controller.instances();
-        let answer = client.deregister_container_instance(deregister(&id, false)).await;
-        assert_eq!(exception(answer), "InvalidParameterException");
-        let answer = client.deregister_container_instance(deregister(&format!("{:032x}", 9), false)).await;
-        assert_eq!(exception(answer), "InvalidParameterException");
-    }),
+    (
+        DeregisterContainerInstance,
+        Answered,
+        forced_deregistration_stops_the_instances_tasks,
+        async |controller| {
+            controller.define(small_definition("small")).await;
+            let id = controller.join("a").await.to_string();
+            let task = controller.run("small").await;
+            let answer =
+                controller.instances().deregister_container_instance(deregister(&id, true)).await.unwrap();
+            let instance = answer.into_inner().container_instance.unwrap();
+            assert_eq!((instance.status(), instance.agent_connected), ("INACTIVE", Some(false)));
+            let request =
+                pb::DescribeTasksRequest { tasks: vec![task.task_arn.unwrap()], ..Default::default() };
+            let answer = controller.tasks().describe_tasks(request).await.unwrap().into_inner();
+            assert_eq!(answer.tasks[0].last_status.as_deref(), Some("STOPPED"));
+            assert_eq!(answer.tasks[0].containers[0].last_status(), "STOPPED");
+            assert_eq!(answer.tasks[0].connectivity(), pb::Connectivity::Disconnected);
+        }
+    ),
+    (
+        DeregisterContainerInstance,
+        Refused,
+        deregistering_an_instance_with_tasks_needs_force,
+        async |controller| {
+            controller.define(small_definition("small")).await;
+            let id = controller.join("a").await.to_string();
+            controller.run("small").await;
+            let mut client = controller.instances();
+            let answer = client.deregister_container_instance(deregister(&id, false)).await;
+            assert_eq!(exception(answer), "InvalidParameterException");
+            let answer =
+                client.deregister_container_instance(deregister(&format!("{:032x}", 9), false)).await;
+            assert_eq!(exception(answer), "InvalidParameterException");
+        }
+    ),
 );

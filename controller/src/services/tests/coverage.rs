@@ -51,7 +51,7 @@ const NEVER_REFUSED: [&str; 6] = [
 ];
 
 #[test]
-fn every_operation_has_its_cases() {
+fn every_operation_has_a_success_and_a_rejection_case() {
     let covered: BTreeSet<(&str, Kind)> = [
         super::cluster::COVERED,
         super::task_definition::COVERED,

@@ -39,7 +39,7 @@ fn bearer(key: &identity::AccessKey, at_ms: i64) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_call_needs_a_token_that_verifies() {
+async fn a_call_needs_a_valid_token() {
     let controller = Controller::start().await;
     let admin = controller.identity.admin_key.clone();
     let wrong = identity::AccessKey { secret_access_key: "guessed".into(), ..admin.clone() };
@@ -61,7 +61,7 @@ async fn a_call_needs_a_token_that_verifies() {
 }
 
 #[tokio::test]
-async fn a_token_that_was_let_in_expires_all_the_same() {
+async fn a_previously_accepted_token_still_expires() {
     let controller = Controller::start().await;
     let authorization = bearer(&controller.identity.admin_key, NOW_MS);
     list_with(&controller, authorization.clone()).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_token_that_was_let_in_expires_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_replaced_key_is_not_let_in_any_more() {
+async fn a_replaced_secret_key_is_rejected() {
     let controller = Controller::start().await;
     let old = controller.identity.admin_key.clone();
     let authorization = bearer(&old, NOW_MS);
@@ -89,7 +89,7 @@ async fn a_replaced_key_is_not_let_in_any_more() {
 }
 
 #[tokio::test]
-async fn a_secret_that_another_sealing_key_sealed_is_our_fault() {
+async fn a_key_sealed_with_an_unknown_sealing_key_is_a_server_error() {
     let controller = Controller::start().await;
     let key = AccessKey {
         id: "BKUODD".into(),
@@ -113,7 +113,7 @@ async fn a_secret_that_another_sealing_key_sealed_is_our_fault() {
 }
 
 #[tokio::test]
-async fn agents_register_and_nothing_else() {
+async fn the_agent_key_may_register_instances_but_not_list_them() {
     let controller = Controller::start().await;
     let agent = controller.identity.agent_key.clone();
     let mut instances = ContainerInstancesClient::new(controller.signed_by(&agent));
@@ -125,7 +125,7 @@ async fn agents_register_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn peers_are_known_before_there_is_a_state_and_others_may_try_again() {
+async fn before_bootstrap_peers_authenticate_and_others_get_unavailable() {
     let controller = Controller::unborn().await;
     let peer = controller.identity.peer_key.clone();
     let mut clusters = ClustersClient::new(controller.signed_by(&peer));
@@ -138,7 +138,7 @@ async fn peers_are_known_before_there_is_a_state_and_others_may_try_again() {
 }
 
 #[tokio::test]
-async fn health_is_open_to_all() {
+async fn health_checks_need_no_authentication() {
     let controller = Controller::unborn().await;
     let mut client = HealthClient::new(controller.channel());
     let answer = client.check(HealthCheckRequest::default()).await.unwrap().into_inner();

@@ -24,7 +24,7 @@ use crate::api::{Consensus as _, ProposeError, load, trace};
 use crate::services;
 
 #[tokio::test]
-async fn every_answer_has_an_id_of_its_own() {
+async fn every_response_has_a_unique_request_id() {
     let controller = Controller::start().await;
     let mut client = controller.clusters();
     let request = pb::ListClustersRequest::default;
@@ -39,7 +39,7 @@ async fn every_answer_has_an_id_of_its_own() {
 }
 
 #[tokio::test]
-async fn the_librarys_own_errors_are_given_reasons() {
+async fn grpc_library_errors_get_aws_exception_names() {
     let controller = Controller::start().await;
     let mut unknown = tonic::client::Grpc::new(controller.signed_by(&controller.identity.admin_key));
     unknown.ready().await.unwrap();
@@ -67,7 +67,7 @@ async fn the_librarys_own_errors_are_given_reasons() {
 }
 
 #[tokio::test]
-async fn what_the_log_says_reaches_the_caller() {
+async fn proposal_errors_map_to_status_codes_and_retry_hints() {
     let controller = Controller::start().await;
     let create = || pb::CreateClusterRequest { cluster_name: Some("new".into()), ..Default::default() };
     let mut client = controller.clusters();
@@ -95,7 +95,7 @@ async fn what_the_log_says_reaches_the_caller() {
 }
 
 #[tokio::test]
-async fn a_majority_is_asked_only_where_the_log_does_not_tell() {
+async fn the_leader_needs_a_read_quorum_only_when_it_proposes_nothing() {
     let controller = Controller::start().await;
     let named =
         |name: &str| pb::CreateClusterRequest { cluster_name: Some(name.into()), ..Default::default() };
@@ -113,7 +113,7 @@ async fn a_majority_is_asked_only_where_the_log_does_not_tell() {
 }
 
 #[tokio::test]
-async fn a_lagging_controller_repeats_what_it_decided_on_its_stale_view() {
+async fn a_lagging_controller_revalidates_after_catching_up() {
     let controller = Controller::start().await;
     controller.consensus.lead(1, 1);
     let mut client = controller.clusters();
@@ -158,7 +158,7 @@ async fn a_lagging_controller_rejects_an_administrator_key_that_was_deleted_else
 }
 
 #[tokio::test]
-async fn a_call_in_process_brings_its_principal() {
+async fn an_in_process_call_carries_its_principal_and_request_id() {
     let controller = Controller::start().await;
     let routes = services::routes(&controller.api, Routes::default());
     let mut client = ClustersClient::new(routes);
@@ -175,7 +175,7 @@ async fn a_call_in_process_brings_its_principal() {
 }
 
 #[tokio::test]
-async fn calls_and_streams_beyond_the_bound_are_throttled() {
+async fn calls_and_streams_over_the_limit_are_throttled() {
     let load = load::Load::bounded(1, 1);
     let held = load.open_stream().unwrap();
     let refused = load.open_stream().unwrap_err();
@@ -198,7 +198,7 @@ async fn calls_and_streams_beyond_the_bound_are_throttled() {
 }
 
 #[tokio::test]
-async fn a_defect_in_a_handler_fails_one_call() {
+async fn a_panic_in_a_handler_fails_only_that_call() {
     let router = axum::Router::new()
         .fallback(|| async { panic!("a defect") as &str })
         .layer(layer_fn(|route| Next::to(route).behind((), trace::trace)));
@@ -212,7 +212,7 @@ async fn a_defect_in_a_handler_fails_one_call() {
 }
 
 #[tokio::test]
-async fn the_trace_of_a_caller_goes_into_the_log() {
+async fn the_callers_trace_id_is_recorded_in_the_raft_log() {
     let controller = Controller::start().await;
     let traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let mut request = Request::new(pb::CreateClusterRequest {
@@ -234,7 +234,7 @@ async fn the_trace_of_a_caller_goes_into_the_log() {
 }
 
 #[tokio::test]
-async fn the_schema_can_be_asked_for() {
+async fn grpc_reflection_lists_the_services() {
     let controller = Controller::start().await;
     let mut client = ServerReflectionClient::new(controller.signed_by(&controller.identity.admin_key));
     let request = ServerReflectionRequest {

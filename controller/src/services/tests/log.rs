@@ -6,7 +6,7 @@ use berth_proto::logs::v1::logs_client::LogsClient;
 use super::controller::Controller;
 
 #[tokio::test]
-async fn a_group_is_shown_with_how_much_there_is_of_it() {
+async fn describe_log_groups_reports_stored_bytes() {
     let controller = Controller::start().await;
     let mut logs = LogsClient::new(controller.signed());
     let log_group_name = Some("/ecs/web".to_owned());

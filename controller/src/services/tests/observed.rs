@@ -79,7 +79,7 @@ fn report(requests: u64) -> traffic::Report {
 }
 
 #[tokio::test]
-async fn what_tasks_use_and_who_is_asked_by_name_are_metrics_of_ecs() {
+async fn task_usage_and_service_connect_traffic_become_ecs_metrics() {
     let controller = Controller::start().await;
     make(&controller).await;
     let instance = controller.join("a").await;

@@ -60,7 +60,7 @@ cases!(
             assert_eq!(exception(answer), "InvalidParameterException", "{minutes}");
         }
     }),
-    (GetTaskProtection, Answered, a_task_that_is_not_there_is_missing, async |controller| {
+    (GetTaskProtection, Answered, an_unknown_task_is_reported_as_missing, async |controller| {
         let answer = get(&controller, &["0".repeat(32)]).await;
         assert_eq!(answer.failures[0].reason(), "MISSING");
     }),

@@ -37,7 +37,7 @@ fn drain(instance: &str, deadline_seconds: Option<u32>) -> pb::DrainInstancesReq
 
 cases!(
     "scheduler",
-    (Explain, Answered, a_task_that_nobody_runs_is_explained_instance_by_instance, async |controller| {
+    (Explain, Answered, a_hypothetical_task_is_explained_per_instance, async |controller| {
         controller.define(small_definition("small")).await;
         let (a, b) = (controller.join("zone-a").await, controller.join("zone-b").await);
         let answer = explained(&controller, run("small", "attribute:ecs.availability-zone == zone-b")).await;
@@ -71,7 +71,7 @@ cases!(
             answer.summary
         );
     }),
-    (Explain, Refused, what_is_to_be_explained_has_to_be_there, async |controller| {
+    (Explain, Refused, explain_rejects_a_missing_or_unknown_subject, async |controller| {
         let ask = async |subject| {
             let request = pb::ExplainRequest { subject, ..Default::default() };
             exception(controller.scheduler().explain(request).await)
@@ -94,7 +94,7 @@ cases!(
             assert_eq!(attributes.iter().any(|one| one.name() == "berth.interrupted"), !end);
         }
     }),
-    (InterruptInstances, Refused, what_is_interrupted_has_to_be_there, async |controller| {
+    (InterruptInstances, Refused, an_interruption_needs_instances, async |controller| {
         let request = pb::InterruptInstancesRequest::default();
         assert_eq!(
             exception(controller.scheduler().interrupt_instances(request).await),
@@ -119,7 +119,7 @@ cases!(
     (
         DrainInstances,
         Refused,
-        a_drain_needs_instances_and_a_deadline_for_what_happens_at_it,
+        a_drain_needs_instances_and_stop_standalone_needs_a_deadline,
         async |controller| {
             let request = pb::DrainInstancesRequest::default();
             assert_eq!(
@@ -134,27 +134,20 @@ cases!(
             );
         }
     ),
-    (
-        DescribeDrains,
-        Answered,
-        the_drains_of_a_cluster_are_listed_and_others_are_told_apart,
-        async |controller| {
-            let (a, b) =
-                (controller.join("zone-a").await.to_string(), controller.join("zone-b").await.to_string());
-            controller.scheduler().drain_instances(drain(&a, None)).await.unwrap();
-            let all = controller.scheduler().describe_drains(pb::DescribeDrainsRequest::default()).await;
-            let all = all.unwrap().into_inner().drains;
-            assert_eq!(all.len(), 1);
-            assert_eq!(all[0].phase(), pb::DrainPhase::Done, "nothing ran there");
-            let named = pb::DescribeDrainsRequest {
-                container_instances: vec![b, "0".repeat(32)],
-                ..Default::default()
-            };
-            let named = controller.scheduler().describe_drains(named).await.unwrap().into_inner();
-            assert_eq!(named.drains[0].phase(), pb::DrainPhase::NotDraining);
-            assert_eq!(named.failures[0].reason(), "MISSING");
-        }
-    ),
+    (DescribeDrains, Answered, drains_are_listed_and_other_instances_are_not_draining, async |controller| {
+        let (a, b) =
+            (controller.join("zone-a").await.to_string(), controller.join("zone-b").await.to_string());
+        controller.scheduler().drain_instances(drain(&a, None)).await.unwrap();
+        let all = controller.scheduler().describe_drains(pb::DescribeDrainsRequest::default()).await;
+        let all = all.unwrap().into_inner().drains;
+        assert_eq!(all.len(), 1);
+        assert_eq!(all[0].phase(), pb::DrainPhase::Done, "nothing ran there");
+        let named =
+            pb::DescribeDrainsRequest { container_instances: vec![b, "0".repeat(32)], ..Default::default() };
+        let named = controller.scheduler().describe_drains(named).await.unwrap().into_inner();
+        assert_eq!(named.drains[0].phase(), pb::DrainPhase::NotDraining);
+        assert_eq!(named.failures[0].reason(), "MISSING");
+    }),
     (DescribeDrains, Refused, drains_of_an_unknown_cluster, async |controller| {
         let request = pb::DescribeDrainsRequest { cluster: "gone".into(), ..Default::default() };
         assert_eq!(

@@ -209,7 +209,7 @@ cases!(
             events.iter().map(|event| event.id.clone().unwrap()).collect();
         assert_eq!(ids.len(), 100);
     }),
-    (DescribeServices, Answered, unknown_services_are_missing_and_tags_are_asked_for, async |controller| {
+    (DescribeServices, Answered, unknown_services_are_missing_and_tags_are_opt_in, async |controller| {
         controller.define(small_definition("small")).await;
         let request = pb::CreateServiceRequest { tags: vec![tag("team", "shop")], ..create("web") };
         controller.services().create_service(request).await.unwrap();
@@ -252,7 +252,7 @@ cases!(
         };
         assert_eq!(client.list_services(request).await.unwrap().into_inner().service_arns.len(), 0);
     }),
-    (ListServices, Refused, services_are_listed_of_a_cluster_that_is_there, async |controller| {
+    (ListServices, Refused, listing_rejects_an_unknown_cluster, async |controller| {
         let request = pb::ListServicesRequest { cluster: Some("nowhere".into()), ..Default::default() };
         assert_eq!(exception(controller.services().list_services(request).await), "ClusterNotFoundException");
     }),
@@ -277,7 +277,7 @@ cases!(
             assert_ne!(deployment_of(&renewed), deployment_of(&made));
         }
     ),
-    (UpdateService, Answered, an_update_by_another_meanwhile_is_built_upon, async |controller| {
+    (UpdateService, Answered, an_update_is_retried_after_a_concurrent_update, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let generation = controller.service_named("web").generation;
@@ -289,7 +289,7 @@ cases!(
         assert_eq!(updated.service.unwrap().desired_count, Some(5));
         assert_eq!(controller.service_named("web").generation, generation + 3);
     }),
-    (UpdateService, Refused, who_loses_every_race_is_told_to_try_again, async |controller| {
+    (UpdateService, Refused, losing_every_race_gives_a_retryable_error, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let generation = controller.service_named("web").generation;

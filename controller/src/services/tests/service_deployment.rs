@@ -89,7 +89,7 @@ cases!(
     (
         DescribeServiceDeployments,
         Answered,
-        a_service_deployment_says_where_from_and_where_to,
+        a_deployment_lists_its_source_and_target_revisions,
         async |controller| {
             deployed_twice(&controller).await;
             let newest = newest(&controller).await;
@@ -117,7 +117,7 @@ cases!(
         let answer = controller.service_deployments().describe_service_deployments(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (DescribeServiceRevisions, Answered, a_revision_keeps_what_it_was, async |controller| {
+    (DescribeServiceRevisions, Answered, a_revision_records_its_definition_and_images, async |controller| {
         deployed_twice(&controller).await;
         let arns = listed(&controller).await.into_iter().filter_map(|one| one.target_service_revision_arn);
         let request = pb::DescribeServiceRevisionsRequest { service_revision_arns: arns.collect() };
@@ -133,7 +133,7 @@ cases!(
         let answer = controller.service_deployments().describe_service_revisions(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (StopServiceDeployment, Answered, a_service_deployment_is_asked_to_go_back, async |controller| {
+    (StopServiceDeployment, Answered, stopping_a_deployment_requests_a_rollback, async |controller| {
         deployed_twice(&controller).await;
         let arn = listed(&controller).await[0].service_deployment_arn.clone();
         let mut client = controller.service_deployments();
@@ -142,18 +142,23 @@ cases!(
         let newest = newest(&controller).await;
         assert_eq!(newest.status(), pb::ServiceDeploymentStatus::RollbackRequested);
     }),
-    (StopServiceDeployment, Refused, what_is_over_is_not_stopped, async |controller| {
-        deployed_twice(&controller).await;
-        let over = listed(&controller).await[1].service_deployment_arn.clone();
-        let mut client = controller.service_deployments();
-        assert_eq!(exception(client.stop_service_deployment(stop(over)).await), "ConflictException");
-        let unknown =
-            "arn:aws:ecs:us-east-1:000000000000:service-deployment/default/web/000000000000000000001";
-        let answer = client.stop_service_deployment(stop(Some(unknown.into()))).await;
-        let message = "The service deployment was not found.".to_owned();
-        assert_eq!(refusal(answer), ("ServiceDeploymentNotFoundException".into(), message));
-    }),
-    (ContinueServiceDeployment, Answered, a_pause_is_over_when_somebody_says_so, async |controller| {
+    (
+        StopServiceDeployment,
+        Refused,
+        a_finished_or_unknown_deployment_cannot_be_stopped,
+        async |controller| {
+            deployed_twice(&controller).await;
+            let over = listed(&controller).await[1].service_deployment_arn.clone();
+            let mut client = controller.service_deployments();
+            assert_eq!(exception(client.stop_service_deployment(stop(over)).await), "ConflictException");
+            let unknown =
+                "arn:aws:ecs:us-east-1:000000000000:service-deployment/default/web/000000000000000000001";
+            let answer = client.stop_service_deployment(stop(Some(unknown.into()))).await;
+            let message = "The service deployment was not found.".to_owned();
+            assert_eq!(refusal(answer), ("ServiceDeploymentNotFoundException".into(), message));
+        }
+    ),
+    (ContinueServiceDeployment, Answered, continuing_a_deployment_ends_its_pause_hook, async |controller| {
         deployed_twice(&controller).await;
         let pause = pb::DeploymentLifecycleHook {
             target_type: Some(pb::DeploymentLifecycleHookTargetType::Pause.into()),
@@ -213,19 +218,14 @@ pub(super) mod back {
             controller.admin().roll_back_service(roll_back("web", &first)).await.unwrap();
             assert_eq!(listed(&controller).await.len(), 4);
         }),
-        (
-            RollBackService,
-            Answered,
-            a_revision_that_had_no_time_to_prove_itself_will_do,
-            async |controller| {
-                controller.define(super::small_definition("small")).await;
-                controller.serve("web", "small", 1).await;
-                super::redeploy(&controller, None).await;
-                controller.admin().roll_back_service(roll_back("web", "")).await.unwrap();
-                assert_eq!(listed(&controller).await.len(), 3);
-            }
-        ),
-        (RollBackService, Refused, there_has_to_be_something_to_go_back_to, async |controller| {
+        (RollBackService, Answered, rollback_accepts_a_revision_that_never_completed, async |controller| {
+            controller.define(super::small_definition("small")).await;
+            controller.serve("web", "small", 1).await;
+            super::redeploy(&controller, None).await;
+            controller.admin().roll_back_service(roll_back("web", "")).await.unwrap();
+            assert_eq!(listed(&controller).await.len(), 3);
+        }),
+        (RollBackService, Refused, rollback_needs_an_earlier_revision, async |controller| {
             controller.define(super::small_definition("small")).await;
             controller.serve("web", "small", 1).await;
             let mut client = controller.admin();

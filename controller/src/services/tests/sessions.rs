@@ -12,7 +12,7 @@ fn resume(id: &str) -> pb::ResumeSessionRequest {
 }
 
 #[tokio::test]
-async fn a_session_goes_on_whichever_controller_has_it() {
+async fn a_session_can_be_resumed_through_any_controller() {
     let controller = Controller::start().await;
     let mut client = SessionsClient::new(controller.signed());
     let nowhere = client.resume_session(resume("ecs-execute-command-1")).await.unwrap().into_inner();
@@ -46,7 +46,7 @@ async fn a_session_is_terminated_by_its_id() {
 }
 
 #[tokio::test]
-async fn a_session_of_connections_leads_to_the_container_that_its_target_names() {
+async fn a_port_forwarding_session_resolves_its_target_container() {
     let controller = Controller::start().await;
     let task = enabled(&controller).await;
     let mut client = SessionsClient::new(controller.signed());

@@ -52,7 +52,7 @@ async fn a_full_state_rejects_additions_and_keeps_services_running() {
 }
 
 #[tokio::test]
-async fn deleting_makes_room() {
+async fn deleting_frees_room_in_the_state_budget() {
     let controller = Controller::start().await;
     fill(&controller).await;
     let mut client = controller.task_definitions();

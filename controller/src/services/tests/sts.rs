@@ -30,7 +30,7 @@ fn lasting(seconds: i32) -> pb::GetSessionTokenRequest {
 
 cases!(
     "sts",
-    (GetCallerIdentity, Answered, everybody_may_ask_who_it_is, async |controller| {
+    (GetCallerIdentity, Answered, any_key_may_get_its_identity, async |controller| {
         for key in [controller.identity.admin_key.clone(), controller.identity.agent_key.clone()] {
             let mut client = SecurityTokensClient::new(controller.signed_by(&key));
             let request = pb::GetCallerIdentityRequest {};
@@ -44,7 +44,7 @@ cases!(
         let answer = client.get_caller_identity(pb::GetCallerIdentityRequest {}).await;
         assert_eq!(exception(answer), "MissingAuthenticationTokenException");
     }),
-    (GetSessionToken, Answered, a_session_ends_when_it_says, async |controller| {
+    (GetSessionToken, Answered, a_session_expires_after_its_duration, async |controller| {
         let answer = client(&controller).get_session_token(lasting(900)).await.unwrap().into_inner();
         let made = answer.credentials.unwrap();
         let authenticator = controller.api.authenticator();
@@ -56,13 +56,13 @@ cases!(
         assert!(held(900_000).is_err());
         assert!(authenticator.credentials(made.access_key_id(), None, controller.clock.unix_ms()).is_err());
     }),
-    (GetSessionToken, Refused, a_session_is_neither_short_nor_endless, async |controller| {
+    (GetSessionToken, Refused, rejects_a_duration_out_of_range, async |controller| {
         for seconds in [899, 129_601] {
             let answer = client(&controller).get_session_token(lasting(seconds)).await;
             assert_eq!(exception(answer), "InvalidParameterException", "{seconds}");
         }
     }),
-    (AssumeRole, Answered, a_session_of_a_role_says_so, async |controller| {
+    (AssumeRole, Answered, a_role_session_has_an_assumed_role_arn, async |controller| {
         let request = role("app", "ci");
         let answer = client(&controller).assume_role(request).await.unwrap().into_inner();
         let arn = "arn:aws:sts::000000000000:assumed-role/app/ci";
@@ -72,7 +72,7 @@ cases!(
         assert_eq!(held.arn(controller.view().scope()), arn);
         assert_eq!(&*held.access_key_id, controller.identity.admin_key.access_key_id);
     }),
-    (AssumeRole, Refused, a_role_is_of_this_account_and_a_session_has_a_name, async |controller| {
+    (AssumeRole, Refused, rejects_foreign_roles_and_invalid_names, async |controller| {
         let mut client = client(&controller);
         let elsewhere = Some("arn:aws:iam::999999999999:role/app".to_owned());
         let rows = [
@@ -84,7 +84,7 @@ cases!(
             assert_eq!(exception(client.assume_role(request).await), "InvalidParameterException");
         }
     }),
-    (AssumeRoleWithWebIdentity, Answered, who_is_vouched_for_and_named_comes_in, async |controller| {
+    (AssumeRoleWithWebIdentity, Answered, a_trusted_web_identity_assumes_the_role, async |controller| {
         let provider = Provider::start().await;
         provider.make_known(&controller, "repo:shop/web:*").await;
         let mut client = SecurityTokensClient::new(controller.channel());

@@ -70,7 +70,7 @@ cases!(
             overrides.container_overrides.iter().map(pb::ContainerOverride::name).collect();
         assert_eq!(names, ["web", "log"]);
     }),
-    (RunTask, Answered, a_placement_is_told_with_the_task, async |controller| {
+    (RunTask, Answered, a_task_includes_its_placement_decision, async |controller| {
         controller.define(web_definition()).await;
         controller.join("zone-a").await;
         let task = controller.run("web").await;
@@ -79,7 +79,7 @@ cases!(
         assert_eq!(decision.terms[0].strategy(), "spread:attribute:ecs.availability-zone");
         assert_eq!(decision.summary(), "1 of 1 instances were eligible.");
     }),
-    (RunTask, Answered, a_queued_task_waits_where_everybody_sees_it, async |controller| {
+    (RunTask, Answered, a_queued_task_is_shown_as_provisioning, async |controller| {
         controller.define(web_definition()).await;
         let options = pb::QueueOptions { priority: Some(3), timeout_seconds: Some(600) };
         let request = pb::RunTaskRequest { queue: Some(options), ..run("web") };
@@ -160,7 +160,7 @@ cases!(
         assert_eq!((status.code(), reason.reason.as_str()), (Code::AlreadyExists, "ConflictException"));
         assert_eq!(reason.metadata.get("resourceIds"), first.into_inner().tasks[0].task_arn.as_ref());
     }),
-    (RunTask, Answered, what_does_not_fit_is_a_failure_beside_what_does, async |controller| {
+    (RunTask, Answered, tasks_that_do_not_fit_are_returned_as_failures, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let request = pb::RunTaskRequest { count: Some(2), ..run("web") };
@@ -168,7 +168,7 @@ cases!(
         assert_eq!((answer.tasks.len(), answer.failures.len()), (1, 1));
         assert_eq!(answer.failures[0].reason.as_deref(), Some("RESOURCE:PORTS"));
     }),
-    (RunTask, Answered, room_taken_by_another_meanwhile_is_looked_for_elsewhere, async |controller| {
+    (RunTask, Answered, placement_is_retried_after_losing_a_race, async |controller| {
         controller.define(web_definition()).await;
         let first = controller.join("a").await;
         // Between validation and proposal, a rival task takes the host port and a second instance joins.
@@ -186,7 +186,7 @@ cases!(
         let task = controller.run("web").await;
         assert!(task.container_instance_arn().ends_with(&InstanceId::new(7).to_string()));
     }),
-    (RunTask, Refused, a_task_needs_a_definition_that_is_there, async |controller| {
+    (RunTask, Refused, rejects_an_unknown_definition_or_cluster, async |controller| {
         controller.join("a").await;
         let answer = controller.tasks().run_task(run("nothing")).await;
         assert_eq!(refusal(answer), ("ClientException".into(), "TaskDefinition not found.".into()));
@@ -243,7 +243,7 @@ cases!(
         let answer = controller.tasks().stop_task(stop(&"0".repeat(32))).await;
         assert_eq!(code_and_retry(answer), (Code::Unavailable, true));
     }),
-    (DescribeTasks, Answered, what_the_agent_reported_is_shown, async |controller| {
+    (DescribeTasks, Answered, a_task_shows_the_agents_report, async |controller| {
         controller.define(web_definition()).await;
         controller.join("a").await;
         let id = id_of(&controller.run("web").await);

@@ -41,7 +41,7 @@ cases!(
     (
         RegisterTaskDefinition,
         Answered,
-        revisions_count_up_and_tags_stand_beside_the_definition,
+        revisions_count_up_and_tags_are_returned_separately,
         async |controller| {
             let mut client = controller.task_definitions();
             for revision in 1..=2 {
@@ -63,18 +63,13 @@ cases!(
             }
         }
     ),
-    (
-        RegisterTaskDefinition,
-        Answered,
-        a_revision_taken_by_another_meanwhile_is_passed_over,
-        async |controller| {
-            controller.define(web_definition()).await;
-            controller.consensus.outrun([2, 3].map(|revision| vec![registration(&controller, revision)]));
-            let arn = controller.define(web_definition()).await;
-            assert!(arn.ends_with("web:4"), "{arn}");
-        }
-    ),
-    (RegisterTaskDefinition, Refused, who_loses_every_race_is_told_to_try_again, async |controller| {
+    (RegisterTaskDefinition, Answered, a_concurrently_registered_revision_is_skipped, async |controller| {
+        controller.define(web_definition()).await;
+        controller.consensus.outrun([2, 3].map(|revision| vec![registration(&controller, revision)]));
+        let arn = controller.define(web_definition()).await;
+        assert!(arn.ends_with("web:4"), "{arn}");
+    }),
+    (RegisterTaskDefinition, Refused, losing_every_race_gives_a_retryable_error, async |controller| {
         controller.define(web_definition()).await;
         controller.consensus.outrun((2..60).map(|revision| vec![registration(&controller, revision)]));
         let answer = controller.task_definitions().register_task_definition(web_definition()).await;
@@ -101,31 +96,37 @@ cases!(
         assert_eq!(answer.task_definition.unwrap().revision, Some(1));
         assert_eq!(answer.tags, vec![tag("team", "shop")]);
     }),
-    (DescribeTaskDefinition, Answered, what_is_described_registers_again_unchanged, async |controller| {
-        controller.define(web_definition()).await;
-        let mut client = controller.task_definitions();
-        let described = client.describe_task_definition(describe("web:1", &[])).await.unwrap().into_inner();
-        let described = described.task_definition.unwrap();
-        let again = pb::RegisterTaskDefinitionRequest {
-            family: described.family.clone(),
-            container_definitions: described.container_definitions.clone(),
-            network_mode: described.network_mode,
-            volumes: described.volumes.clone(),
-            placement_constraints: described.placement_constraints.clone(),
-            requires_compatibilities: described.requires_compatibilities.clone(),
-            cpu: described.cpu.clone(),
-            memory: described.memory.clone(),
-            ..pb::RegisterTaskDefinitionRequest::default()
-        };
-        let again =
-            client.register_task_definition(again).await.unwrap().into_inner().task_definition.unwrap();
-        let expected = pb::TaskDefinition {
-            revision: Some(2),
-            task_definition_arn: again.task_definition_arn.clone(),
-            ..described
-        };
-        assert_eq!(again, expected);
-    }),
+    (
+        DescribeTaskDefinition,
+        Answered,
+        a_described_definition_registers_again_unchanged,
+        async |controller| {
+            controller.define(web_definition()).await;
+            let mut client = controller.task_definitions();
+            let described =
+                client.describe_task_definition(describe("web:1", &[])).await.unwrap().into_inner();
+            let described = described.task_definition.unwrap();
+            let again = pb::RegisterTaskDefinitionRequest {
+                family: described.family.clone(),
+                container_definitions: described.container_definitions.clone(),
+                network_mode: described.network_mode,
+                volumes: described.volumes.clone(),
+                placement_constraints: described.placement_constraints.clone(),
+                requires_compatibilities: described.requires_compatibilities.clone(),
+                cpu: described.cpu.clone(),
+                memory: described.memory.clone(),
+                ..pb::RegisterTaskDefinitionRequest::default()
+            };
+            let again =
+                client.register_task_definition(again).await.unwrap().into_inner().task_definition.unwrap();
+            let expected = pb::TaskDefinition {
+                revision: Some(2),
+                task_definition_arn: again.task_definition_arn.clone(),
+                ..described
+            };
+            assert_eq!(again, expected);
+        }
+    ),
     (DescribeTaskDefinition, Refused, an_unknown_definition_cannot_be_described, async |controller| {
         let answer = controller.task_definitions().describe_task_definition(describe("nothing", &[])).await;
         assert_eq!(refusal(answer), ("ClientException".into(), "Unable to describe task definition.".into()));
@@ -192,7 +193,7 @@ cases!(
         let inactive = client.list_task_definitions(request).await.unwrap().into_inner();
         assert_eq!(short(&inactive.task_definition_arns), ["web:3"]);
     }),
-    (ListTaskDefinitions, Refused, a_token_is_not_made_up, async |controller| {
+    (ListTaskDefinitions, Refused, rejects_an_invalid_page_token, async |controller| {
         let request =
             pb::ListTaskDefinitionsRequest { next_token: Some("made up".into()), ..Default::default() };
         let answer = controller.task_definitions().list_task_definitions(request).await;

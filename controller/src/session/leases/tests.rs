@@ -34,7 +34,7 @@ async fn a_new_leader_gives_every_lease_its_full_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stall_of_the_leader_is_not_silence_of_the_instances() {
+async fn a_leader_stall_does_not_count_as_instance_silence() {
     let (leases, (state, ids)) = (Leases::default(), fleet(3));
     second(&leases, &state, &ids).await;
     tokio::time::advance(30 * SECOND).await;
@@ -43,7 +43,7 @@ async fn a_stall_of_the_leader_is_not_silence_of_the_instances() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn instances_that_wait_their_turn_to_reconnect_are_not_lost_but_one_that_stays_away_is() {
+async fn a_slow_mass_reconnect_loses_only_the_instance_that_stays_away() {
     let (leases, (state, ids)) = (Leases::default(), fleet(61));
     for seconds in 1..=30 {
         let longest = second(&leases, &state, &ids[..2 * seconds]).await;
@@ -56,7 +56,7 @@ async fn instances_that_wait_their_turn_to_reconnect_are_not_lost_but_one_that_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn instances_that_come_and_go_delay_a_loss_for_a_limited_time() {
+async fn flapping_instances_delay_a_loss_only_for_a_limited_time() {
     let (leases, (state, ids)) = (Leases::default(), fleet(11));
     for seconds in 1..=60 {
         let live = if seconds % 5 == 0 { &ids[..10] } else { &[] };

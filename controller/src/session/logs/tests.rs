@@ -60,7 +60,7 @@ async fn the_end_of_an_empty_log_reaches_its_reader() {
 }
 
 #[tokio::test]
-async fn a_log_is_passed_on_in_order_without_its_announcement() {
+async fn chunks_are_forwarded_in_order_without_the_empty_first_chunk() {
     let mut agent = Agent::connected();
     let (mut stream, id) = agent.asked();
     agent.push(vec![chunk(&id, ""), chunk(&id, "one"), chunk(&id, "two")]).await;
@@ -70,7 +70,7 @@ async fn a_log_is_passed_on_in_order_without_its_announcement() {
 }
 
 #[tokio::test]
-async fn a_reader_is_told_when_the_agent_goes_away() {
+async fn a_reader_gets_an_error_when_the_agent_disconnects() {
     let mut agent = Agent::connected();
     let (mut stream, _id) = agent.asked();
     agent.end.cancel();

@@ -46,7 +46,7 @@ async fn a_session_sends_its_first_manifest_only_in_its_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_change_of_names_makes_the_next_one_wait() {
+async fn only_an_actual_name_change_delays_the_next_names_update() {
     let sessions = Box::pin(sessions(Turns::manual().0)).await;
     // Register enough sessions to reach the maximum broadcast pause.
     for number in 0..1_000 {

@@ -253,7 +253,7 @@ async fn a_cluster_sees_only_its_own_keys_of_a_shared_prefix() {
 }
 
 #[tokio::test]
-async fn damage_is_never_served_whole_and_a_new_upload_repairs_it() {
+async fn a_corrupt_blob_is_never_served_in_full_and_a_new_upload_repairs_it() {
     let fixture = Fixture::new(None, false);
     let (small, large) = (content(1_000), content(VERIFY_FIRST_BYTES + 1));
     let (small_blob, large_blob) = (fixture.put(&small).await, fixture.put(&large).await);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_in_the_order_of_positions() {
+    fn keys_sort_in_position_order() {
         let positions = [
             Position::at(i64::MIN),
             Position::at(-1),

@@ -71,7 +71,7 @@ pub(super) fn texts(answer: &pb::ReadLogEventsResponse) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn events_are_read_in_the_order_of_their_times_whatever_they_came_in() {
+async fn events_are_read_in_timestamp_order_whatever_their_arrival_order() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::open(dir.path(), 64 * MIB);
     running.put("a", &[(30, "three"), (10, "one")]).await;
@@ -103,7 +103,7 @@ async fn events_are_read_in_the_order_of_their_times_whatever_they_came_in() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_a_restart() {
+async fn acknowledged_events_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..3 {
         let running = Running::open(dir.path(), 64 * MIB);
@@ -114,7 +114,7 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_full_archive_drops_the_oldest_and_keeps_within_its_bound() {
+async fn a_full_archive_drops_the_oldest_events_and_stays_within_its_limit() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::open(dir.path(), 16 * MIB);
     let entropy = Entropy::seeded(2);
@@ -145,7 +145,7 @@ async fn a_full_archive_drops_the_oldest_and_keeps_within_its_bound() {
 }
 
 #[tokio::test]
-async fn what_is_too_old_or_of_no_group_leaves_the_disk() {
+async fn expired_events_and_events_of_deleted_groups_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::open(dir.path(), 64 * MIB);
     running.put("a", &[(10, "old"), (1_000, "new")]).await;
@@ -171,7 +171,7 @@ async fn what_is_too_old_or_of_no_group_leaves_the_disk() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_deleted_and_made_again_is_empty() {
+async fn a_recreated_stream_is_empty() {
     let dir = tempfile::tempdir().unwrap();
     let running = Running::open(dir.path(), 64 * MIB);
     running.put("a", &[(10, "before")]).await;
@@ -193,7 +193,7 @@ fn answer(events: Vec<pb::FoundLogEvent>) -> pb::ReadLogEventsResponse {
 }
 
 #[test]
-fn answers_that_each_lack_something_make_one_that_lacks_nothing() {
+fn merging_incomplete_responses_yields_all_events() {
     let one = answer(vec![found("a", 1, "1"), found("a", 3, "3")]);
     let other = answer(vec![found("a", 1, "1"), found("b", 2, "2")]);
     assert_eq!(texts(&merge::events(&all(), vec![one.clone(), other.clone()])), ["1", "2", "3"]);
@@ -204,7 +204,7 @@ fn answers_that_each_lack_something_make_one_that_lacks_nothing() {
 }
 
 #[test]
-fn the_size_of_a_group_is_what_whoever_was_never_away_has_of_it() {
+fn the_size_of_a_group_is_the_largest_reported_size() {
     let answer = |bytes: &[u64]| pb::MeasureLogGroupsResponse { bytes: bytes.to_vec(), mark: None };
     let answers = vec![answer(&[5, 1]), answer(&[]), answer(&[3, 2])];
     assert_eq!(merge::sizes(answers), Some(vec![5, 2]));
@@ -212,7 +212,7 @@ fn the_size_of_a_group_is_what_whoever_was_never_away_has_of_it() {
 }
 
 #[test]
-fn nothing_is_told_beyond_where_somebody_stopped_looking() {
+fn a_merge_ends_where_a_partial_response_ended() {
     let reached = found("a", 2, "").event.and_then(|event| event.key);
     let stopped = pb::ReadLogEventsResponse { is_partial: true, reached, ..answer(vec![found("a", 1, "1")]) };
     let whole = answer(vec![found("a", 1, "1"), found("b", 5, "5")]);
@@ -221,7 +221,7 @@ fn nothing_is_told_beyond_where_somebody_stopped_looking() {
 }
 
 #[test]
-fn a_deletion_that_one_has_heard_of_holds_for_all() {
+fn a_deletion_known_to_one_disk_applies_to_the_merged_result() {
     let deleted = vec![pb::DeletedLogStream { stream: "a".into(), deleted_at_ms: 100 }];
     let knows = pb::ReadLogEventsResponse { deleted, ..Default::default() };
     let does_not = answer(vec![found("a", 1, "gone"), found("b", 2, "there")]);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_metric_is_found_again_and_damage_is_seen() {
+    fn a_block_round_trips_and_detects_corruption() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("1");
         let key = |number: u32| Key {

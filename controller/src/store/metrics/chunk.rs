@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minutes_come_back_as_they_were_but_for_digits() {
+    fn a_chunk_round_trips_to_five_significant_digits() {
         let stats = |value: f64| Stats { count: 3.0, sum: value * 3.0, min: value, max: value * 2.0 };
         let minutes: Minutes = [(0, 0.1), (7, 12_345.0), (8, 0.0), (119, -2.5e30)]
             .into_iter()

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_dimensions_become_one_label() {
+    fn dimension_names_map_to_distinct_labels() {
         let rows = [
             ("ClusterName", "ClusterName"),
             ("Target Group", "U__Target_20_Group"),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_whole_minute_is_told_with_what_people_wrote() {
+    fn the_last_complete_minute_is_exposed_with_escaped_labels() {
         let store = MetricStore::open(None);
         let point = |minute, sum| peer::MetricPoint {
             region: "r".into(),

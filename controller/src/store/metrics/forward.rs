@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_named_in_the_url_is_told_by_a_header() {
+    fn credentials_in_the_url_move_to_the_authorization_header() {
         let message = WriteRequest { series: Vec::new() };
         let sent = request("https://me:secret@prometheus.example:9090/api/v1/write", &message).unwrap();
         assert_eq!(sent.uri(), "https://prometheus.example:9090/api/v1/write");

@@ -32,7 +32,7 @@ fn sums(store: &MetricStore, name: &str) -> Vec<(u32, f64)> {
 }
 
 #[test]
-fn minutes_are_there_after_a_restart_whether_they_are_in_a_block_or_not() {
+fn data_points_in_blocks_and_in_the_journal_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let store = MetricStore::open(Some(folder.path()));
     add(&store, vec![point("orders", NOW - 600, 1.0), point("orders", NOW, 2.0)]);
@@ -53,7 +53,7 @@ fn minutes_are_there_after_a_restart_whether_they_are_in_a_block_or_not() {
 }
 
 #[test]
-fn tasks_that_ended_make_room_for_those_that_run() {
+fn metrics_of_stopped_tasks_are_evicted_for_running_tasks() {
     let folder = tempfile::tempdir().unwrap();
     let store = MetricStore::open(Some(folder.path()));
     let of_task = |task: usize, minute| {
@@ -73,7 +73,7 @@ fn tasks_that_ended_make_room_for_those_that_run() {
 }
 
 #[test]
-fn a_journal_that_ends_in_the_middle_loses_no_more_than_that() {
+fn a_truncated_journal_loses_only_its_last_record() {
     let folder = tempfile::tempdir().unwrap();
     let store = MetricStore::open(Some(folder.path()));
     add(&store, vec![point("orders", NOW, 1.0), point("visits", NOW, 2.0)]);
@@ -89,7 +89,7 @@ fn a_journal_that_ends_in_the_middle_loses_no_more_than_that() {
 }
 
 #[test]
-fn a_controller_that_was_away_takes_what_it_lacks() {
+fn a_controller_that_was_down_copies_the_missing_metrics() {
     let (one, other) = (MetricStore::open(None), MetricStore::open(None));
     let names: Vec<String> = (0..700).map(|number| format!("m{number}")).collect();
     add(&one, names.iter().map(|name| point(name, NOW, 1.0)).collect());
@@ -114,7 +114,7 @@ fn a_controller_that_was_away_takes_what_it_lacks() {
 }
 
 #[test]
-fn a_block_that_rotted_is_left_out_and_asked_for_again() {
+fn a_corrupt_block_is_skipped_and_fetched_again() {
     let folder = tempfile::tempdir().unwrap();
     let store = MetricStore::open(Some(folder.path()));
     add(&store, vec![point("orders", NOW - 600, 1.0), point("orders", NOW, 2.0)]);
@@ -135,7 +135,7 @@ fn a_block_that_rotted_is_left_out_and_asked_for_again() {
 }
 
 #[test]
-fn any_bytes_are_read_or_refused() {
+fn corrupt_bytes_are_decoded_or_rejected_without_a_panic() {
     let whole = chunk::encode(&[(3, Stats::of(1.5, 2.0)), (7, Stats::of(4.0, 1.0))]).unwrap();
     for at in 0..whole.len() {
         for bit in 0..8 {
@@ -175,7 +175,7 @@ fn a_range_that_ends_before_it_begins_is_empty() {
 }
 
 #[test]
-fn what_came_by_remote_write_is_not_exported_again() {
+fn metrics_received_by_remote_write_are_not_exported_again() {
     let store = MetricStore::open(None);
     add(
         &store,

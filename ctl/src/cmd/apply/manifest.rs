@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_requests_of_aws_and_what_belongs_to_them() {
+    fn a_manifest_holds_aws_requests_with_expose_and_scaling() {
         let document = json!({
             "namespace": "Shop",
             "taskDefinitions": [{"family": "web", "containerDefinitions": [{"name": "web", "image": "nginx", "memory": 64}]}],

@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_services_have_a_load_balancer_of_one_name() {
+    fn load_balancer_names_are_unique_across_services() {
         assert_eq!(port_name("shop-web", 8000), "shop-web-8000");
         let long = "a".repeat(40);
         let others = ["my_app", "my-app", "my.app", &long, &format!("{long}b"), "-x", "internal-x"];

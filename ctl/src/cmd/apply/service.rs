@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_by_hand_are_drift_where_the_file_has_a_value() {
+    fn manual_changes_count_as_drift_for_settings_in_the_file() {
         let matches_after = |change: fn(&mut ecs::Service), is_scaled| {
             let (wanted, mut known) = applied();
             change(&mut known);

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_resource_of_a_plan_is_judged_once() {
+    fn each_resource_of_a_plan_is_reported_once() {
         let change = |kind: &str, action: &str, after: Value| json!({"address": format!("{kind}.a"), "type": kind, "mode": "managed", "change": {"actions": [action], "after": after}});
         let data =
             json!({"address": "module.a.module.b.data.aws_kms_key.a", "type": "aws_kms_key", "mode": "data"});

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_and_links_arrive_and_what_leads_out_does_not() {
+    fn unpacks_modes_and_links_but_skips_escaping_links() {
         use std::os::unix::fs::PermissionsExt as _;
         let folder = tempfile::tempdir().unwrap();
         let chunks = archive(|builder| {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_written_through_a_link_that_was_there() {
+    fn nothing_is_written_through_an_existing_symlink() {
         let (folder, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(elsewhere.path(), folder.path().join("top")).unwrap();
         let chunks = archive(|builder| file(builder, "top/run", 0o644));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn under_another_name_it_appears_whole_or_not_at_all() {
+    fn unpacking_under_a_new_name_is_atomic() {
         let folder = tempfile::tempdir().unwrap();
         let target = folder.path().join("renamed");
         unpack(archive(|builder| file(builder, "top", 0o644)), &target).unwrap();

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_what_still_runs_and_what_it_waits_for() {
+    fn the_summary_lists_remaining_tasks_and_their_reasons() {
         let blocker = |service: &str, id: &str, reason: &str| Blocker {
             service: service.to_owned(),
             task_arn: format!("arn:aws:ecs:r:0:task/default/{id}"),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn says_when_an_agent_is_gone() {
+    fn the_outcome_mentions_disconnected_agents() {
         let drain = |phase: DrainPhase| Progressing { phase: phase.into(), ..Progressing::default() };
         assert_eq!(outcome(&[drain(DrainPhase::Done)]), "drained: no tasks remain");
         assert!(outcome(&[drain(DrainPhase::Done), drain(DrainPhase::Lost)]).contains("are disconnected"));

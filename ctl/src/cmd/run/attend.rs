@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_never_ran_is_a_failure_that_says_why() {
+    fn a_task_that_never_ran_fails_with_its_stop_reasons() {
         let failure = outcome(&task(&[("app", None, "CannotPullContainerError: no such image")]), "app");
         let failure = failure.expect_err("the container has no exit code");
         assert_eq!(failure.exit, Exit::WaitFailed);

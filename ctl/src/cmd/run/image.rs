@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_used_again_while_nothing_changed() {
+    fn an_unchanged_revision_is_reused() {
         let wanted = definition("alpine", 0, None, Vec::new());
         let filled_in = |wanted: &RegisterTaskDefinitionRequest| {
             let mut container = wanted.container_definitions[0].clone();

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_differs_is_shown_by_the_names_of_containers() {
+    fn the_diff_lists_changed_fields_by_container_name() {
         let members = |image: &str, more: Value| {
             let mut members = BTreeMap::new();
             let one = json!({

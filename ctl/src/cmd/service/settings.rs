@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strategy_has_its_steps_and_not_those_of_another() {
+    fn a_strategy_sets_its_own_steps_and_clears_the_others() {
         let canary = settings("--strategy canary=2.5%/90s --bake-time 5m")
             .deployment(None)
             .expect("the flags yield a deployment configuration");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_circuit_breaker_has_three_positions() {
+    fn the_circuit_breaker_flag_has_three_values() {
         let breaker = |line: &str| {
             let configuration =
                 settings(line).deployment(None).expect("the flags yield a deployment configuration");

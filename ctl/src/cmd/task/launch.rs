@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_without_a_place_is_an_error_with_a_remedy() {
+    fn an_unplaced_task_is_an_error_with_a_hint() {
         let unplaced = Unplaced { reason: Some("RESOURCE:MEMORY".to_owned()), ..Unplaced::default() };
         let failure = placed(&[unplaced.clone(), unplaced]).expect_err("the tasks were not placed");
         assert_eq!(failure.message, "2 tasks were not placed: RESOURCE:MEMORY");

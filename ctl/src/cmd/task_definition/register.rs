@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_describe_prints_can_be_registered() {
+    fn the_output_of_describe_can_be_registered() {
         let described = json!({
             "taskDefinition": {
                 "taskDefinitionArn": "arn:aws:ecs:r:0:task-definition/web:3",
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_change_what_the_file_says() {
+    fn flags_override_the_file() {
         let document = json!({"family": "web", "containerDefinitions": [{"name": "app", "image": "nginx"}]});
         let mut request: RegisterTaskDefinitionRequest =
             input::message_of(&document, "web.json").expect("the document is a valid task definition");

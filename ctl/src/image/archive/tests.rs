@@ -96,7 +96,7 @@ fn a_layout_yields_every_complete_platform_and_no_attestation() {
 }
 
 #[test]
-fn an_unusable_archive_gets_an_error_that_says_why() {
+fn an_unusable_archive_gives_a_descriptive_error() {
     let changed = |more: &[(String, Vec<u8>)]| tar(&[&legacy(&[b"layer".to_vec()])[..], more].concat());
     let entry = |config| json!({"Config": config, "Layers": ["0/layer.tar"]});
     let two = [
@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_archive_is_rejected_or_has_its_layers_within_it(
+    fn a_damaged_archive_is_rejected_or_its_layers_are_in_bounds(
         is_layout: bool,
         changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..6),
         end: Option<prop::sample::Index>,

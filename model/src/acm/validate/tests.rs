@@ -18,7 +18,7 @@ fn request(name: &str) -> pb::RequestCertificateRequest {
 }
 
 #[test]
-fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
+fn a_repeated_request_creates_one_certificate_that_is_renewed_early() {
     let mut world = World::new();
     world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
@@ -41,7 +41,7 @@ fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
 }
 
 #[test]
-fn of_two_changes_at_once_one_is_made() {
+fn only_one_of_two_concurrent_changes_is_applied() {
     let mut world = World::new();
     world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
@@ -57,7 +57,7 @@ fn of_two_changes_at_once_one_is_made() {
 }
 
 #[test]
-fn only_hosts_that_can_be_asked_get_certificates() {
+fn wildcards_and_malformed_names_are_rejected_with_acme() {
     let mut world = World::new();
     world.has_issuer = true;
     let admission = world.admission();

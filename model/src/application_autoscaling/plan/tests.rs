@@ -112,7 +112,7 @@ fn settle(machine: &mut Machine, percent: f64) -> u32 {
 }
 
 #[test]
-fn a_count_changes_once_and_says_why() {
+fn the_count_changes_once_and_the_activity_records_why() {
     let mut machine = machine(target(20));
     assert_eq!(settle(&mut machine, 55.0), 4);
     assert_eq!(settle(&mut machine, 90.0), 6);
@@ -130,7 +130,7 @@ fn a_count_changes_once_and_says_why() {
 }
 
 #[test]
-fn who_has_all_that_he_may_have_is_told_so_once() {
+fn reaching_the_maximum_capacity_is_recorded_once() {
     let mut machine = machine(target(4));
     assert_eq!(settle(&mut machine, 90.0), 4);
     let obstacles = machine.state.autoscaling().activities(&service_key(WEB));
@@ -138,7 +138,7 @@ fn who_has_all_that_he_may_have_is_told_so_once() {
 }
 
 #[test]
-fn nothing_is_taken_away_while_something_is_in_the_way() {
+fn scale_in_is_blocked_when_suspended_disabled_or_deploying() {
     assert_eq!(settle(&mut machine(target(20)), 10.0), 1);
     let suspended = Suspended { scaling_in: true, ..Suspended::default() };
     assert_eq!(settle(&mut machine(Target { suspended, ..target(20) }), 10.0), 4);
@@ -163,7 +163,7 @@ fn nothing_is_taken_away_while_something_is_in_the_way() {
 }
 
 #[test]
-fn bounds_follow_the_clock_and_the_count_follows_them() {
+fn scheduled_actions_change_the_bounds_and_clamp_the_count() {
     let hour = Duration::from_secs(3_600);
     let action = |min, max, schedule: &str| ScheduledAction {
         id: "1".to_owned(),

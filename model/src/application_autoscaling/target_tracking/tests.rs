@@ -74,7 +74,7 @@ fn a_count_follows_the_metric_within_its_bounds() {
 }
 
 #[test]
-fn any_policy_adds_tasks_and_all_take_them_away() {
+fn any_policy_can_scale_out_but_all_must_agree_to_scale_in() {
     use super::Vote::{In, Out, Stay, Unknown};
     // Each row: the votes with their `only_out` flags, and the expected count when starting from 10.
     let rows: [(&[(Vote, bool)], u32); 8] = [
@@ -164,7 +164,7 @@ fn noise(seed: u64) -> impl FnMut() -> f64 {
 }
 
 #[test]
-fn a_tripled_load_is_met_within_seconds_and_by_one_change_at_a_time() {
+fn a_tripled_load_causes_one_scale_out_within_seconds() {
     let mut service = Service::new(4);
     for _ in 0..60 {
         service.go_on(1.0);
@@ -183,7 +183,7 @@ fn a_tripled_load_is_met_within_seconds_and_by_one_change_at_a_time() {
 }
 
 #[test]
-fn an_hour_of_noise_changes_a_count_twice_at_most() {
+fn an_hour_of_noise_changes_the_count_at_most_twice() {
     for seed in 0..8 {
         for tasks in [4, 10, 40] {
             let (mut service, mut noise) = (Service::new(tasks), noise(seed));
@@ -200,7 +200,7 @@ fn an_hour_of_noise_changes_a_count_twice_at_most() {
 }
 
 #[test]
-fn a_load_that_is_gone_takes_tasks_away_after_five_minutes() {
+fn a_drop_in_load_causes_scale_in_after_five_minutes() {
     let mut service = Service::new(10);
     for _ in 0..120 {
         service.go_on(6.0);
@@ -215,7 +215,7 @@ fn a_load_that_is_gone_takes_tasks_away_after_five_minutes() {
 }
 
 #[test]
-fn who_is_not_heard_neither_adds_tasks_nor_takes_them_away() {
+fn tasks_without_usage_reports_cause_no_scaling() {
     let load = |unheard| Load { reserved: 1_000.0, used: 900.0, unheard };
     let judged = |unheard, desired| {
         let now = Timestamp::from_unix_ms(1_000_000);

@@ -124,7 +124,7 @@ fn a_group_whose_driver_was_removed_can_still_be_tagged_and_emptied() {
 }
 
 #[test]
-fn an_instance_that_is_gone_does_not_keep_the_others_of_an_emptied_group_protected() {
+fn unprotecting_an_emptied_group_skips_deleted_instances() {
     let mut world = world();
     launch(&mut world);
     let request = pb::SetInstanceProtectionRequest {

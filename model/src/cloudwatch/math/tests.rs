@@ -45,7 +45,7 @@ fn figures(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn expressions_come_to_what_the_guide_says() {
+fn expression_results_match_the_user_guide() {
     let rows: [(&str, &[&str]); 22] = [
         ("m1 + 1", &["2", "4", "-", "6"]),
         ("m1 + m2", &["3", "3", "4", "5"]),
@@ -76,7 +76,7 @@ fn expressions_come_to_what_the_guide_says() {
 }
 
 #[test]
-fn what_is_no_expression_says_where() {
+fn invalid_expressions_return_descriptive_errors() {
     let deep = "(".repeat(10_000);
     for (text, expected) in [
         ("m1 +", "Error in expression"),

@@ -74,7 +74,7 @@ fn states(machine: &Machine) -> Vec<AlarmState> {
 }
 
 #[test]
-fn alarms_follow_their_figures_and_others_follow_them() {
+fn metric_alarms_follow_data_and_composite_alarms_follow_them() {
     use crate::cloudwatch::evaluate::AlarmState::{Alarm, InsufficientData, Ok};
     let mut machine = Machine::new();
     machine.must(alarm("long", queue_is_long(), None));
@@ -94,7 +94,7 @@ fn alarms_follow_their_figures_and_others_follow_them() {
 }
 
 #[test]
-fn an_alarm_has_a_service_go_a_step_at_a_time() {
+fn an_alarm_scales_a_service_one_step_per_cooldown() {
     let mut machine = Machine::new();
     let web = definition("web", 1, 100, 100);
     machine.define(&web);
@@ -172,7 +172,7 @@ fn an_alarm_has_a_service_go_a_step_at_a_time() {
 /// The examples in the CloudWatch user guide: the alarm fires at minute 2, and its suppressor has a wait period of two
 /// minutes and an extension period of three.
 #[test]
-fn actions_wait_for_the_alarm_that_keeps_them_back() {
+fn actions_wait_for_the_suppressor_alarm() {
     const ACTION: &str = "arn:aws:sns:us-east-1:000000000000:people";
     // Columns: the minutes at which the suppressor toggles, the minute at which the alarm returns to OK, and the
     // expected minute of the first action.
@@ -244,7 +244,7 @@ fn standing<'a>(machine: &'a Machine, name: &str) -> &'a Standing {
 }
 
 #[test]
-fn a_stored_alarm_that_cannot_be_evaluated_says_why_and_others_go_on() {
+fn an_unevaluable_alarm_reports_why_and_does_not_block_others() {
     let mut machine = Machine::new();
     let sum = |terms| with_expression(&format!("TIME_SERIES(0){}", "+1".repeat(terms)));
     machine.must(alarm("huge", sum(10_000), None));
@@ -301,7 +301,7 @@ fn a_long_chain_of_composite_alarms_is_walked_once() {
 }
 
 #[test]
-fn a_url_is_notified_once_through_the_outbox_and_the_history_has_the_result() {
+fn a_url_action_is_delivered_once_and_its_result_is_recorded() {
     use crate::cloudwatch::Notification;
     use crate::events::outbox::{Attempt, Origin, Problem};
     use crate::events::{self, Settled};

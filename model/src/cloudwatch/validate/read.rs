@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn who_searches_is_told_when_not_all_was_looked_at() {
+    fn a_truncated_search_reports_max_metrics_exceeded() {
         let now = Timestamp::from_unix_ms(1_800_000_000_000);
         let request = pb::GetMetricDataRequest {
             metric_data_queries: vec![pb::MetricDataQuery {

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_measured_is_told_once_and_in_one_way() {
+    fn a_datum_needs_valid_values_in_exactly_one_form() {
         let now = Timestamp::from_unix_ms(1_700_000_059_000);
         let put = |datum: pb::MetricDatum| {
             let datum = pb::MetricDatum { metric_name: Some("orders".into()), ..datum };

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_in_any_case_and_refused_with_a_reason() {
+    fn keys_are_case_insensitive_and_errors_give_the_reason() {
         let file = r#"{"version": 0.0, "resources": [{"web": {"type": "AWS::ECS::Service", "properties": {
             "taskDefinition": "web:2", "LoadBalancerInfo": {"containerName": "web", "containerPort": 80}}}}],
             "Hooks": [{"BeforeAllowTraffic": "https://check.example"}]}"#;

@@ -94,7 +94,7 @@ fn refusal<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn what_was_written_reads_as_it_was() {
+fn values_round_trip() {
     let mut dice = Dice::new(7);
     for _ in 0..200 {
         let value = everything(&mut dice);
@@ -103,7 +103,7 @@ fn what_was_written_reads_as_it_was() {
 }
 
 #[test]
-fn what_is_cut_short_or_damaged_is_refused_or_read_but_never_a_panic() {
+fn truncated_or_corrupted_input_never_panics() {
     let mut dice = Dice::new(8);
     let whole = written(&(kind(&mut dice), everything(&mut dice).kinds, [number(&mut dice); 9]));
     for length in 0..whole.len() {
@@ -115,7 +115,7 @@ fn what_is_cut_short_or_damaged_is_refused_or_read_but_never_a_panic() {
 }
 
 #[test]
-fn members_that_nobody_knows_are_skipped_whole() {
+fn unknown_fields_are_skipped() {
     #[derive(Debug, PartialEq, Deserialize)]
     struct Known {
         array: [u8; 4],

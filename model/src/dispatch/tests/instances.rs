@@ -36,7 +36,7 @@ fn changes(machine: &mut Machine, command: Command) -> Vec<Change> {
 }
 
 #[test]
-fn services_hear_when_an_instance_of_theirs_drains_is_lost_or_returns() {
+fn services_are_notified_when_their_instance_drains_is_lost_or_returns() {
     let id = InstanceId::new(1);
     let mut machine = at_rest();
     let woken = Change::Service(service_key("web"));
@@ -49,7 +49,7 @@ fn services_hear_when_an_instance_of_theirs_drains_is_lost_or_returns() {
 }
 
 #[test]
-fn an_instance_whose_agent_ended_keeps_its_tasks_and_gets_no_others() {
+fn an_instance_whose_agent_exited_keeps_its_tasks_but_gets_no_new_ones() {
     let id = InstanceId::new(1);
     let mut machine = at_rest();
     machine.must(Command::EndAgent(id));
@@ -71,7 +71,7 @@ fn an_instance_whose_agent_ended_keeps_its_tasks_and_gets_no_others() {
 }
 
 #[test]
-fn only_an_instance_that_offers_more_says_so() {
+fn offers_more_is_set_only_when_an_instance_gains_capacity() {
     let id = InstanceId::new(2);
     let mut machine = at_rest();
     let offers = |changes: Vec<Change>| {
@@ -89,7 +89,7 @@ fn only_an_instance_that_offers_more_says_so() {
 }
 
 #[test]
-fn a_cluster_lists_its_instances_by_id_however_many_others_there_are() {
+fn a_cluster_lists_only_its_own_instances_in_id_order() {
     for (ours, theirs) in [(5, 1), (1, 5), (3, 3)] {
         let mut machine = Machine::new();
         let other = crate::ecs::cluster::Cluster { name: "other".into(), ..crate::fixture::cluster() };
@@ -111,7 +111,7 @@ fn a_cluster_lists_its_instances_by_id_however_many_others_there_are() {
 }
 
 #[test]
-fn attributes_put_in_one_call_count_together() {
+fn attributes_in_one_command_count_together_towards_the_limit() {
     let mut machine = at_rest();
     let ten = |prefix: &str| {
         let mut attributes = Attributes::default();
@@ -125,7 +125,7 @@ fn attributes_put_in_one_call_count_together() {
 }
 
 #[test]
-fn an_instance_cannot_become_inactive_but_by_deregistration() {
+fn only_deregistration_makes_an_instance_inactive() {
     let mut machine = at_rest();
     let set = SetInstanceStatus::new(vec![InstanceId::new(1)], InstanceStatus::Inactive);
     assert!(matches!(machine.apply(Command::SetInstanceStatus(set)), Err(Rejection::Malformed(_))));
@@ -136,7 +136,7 @@ fn an_instance_cannot_become_inactive_but_by_deregistration() {
 }
 
 #[test]
-fn what_is_forgotten_is_announced() {
+fn forgetting_tasks_and_instances_announces_changes() {
     let mut machine = at_rest();
     let (task, id) = (TaskId::new(1), InstanceId::new(1));
     machine.must(Command::DeregisterInstance { id, force: true });
@@ -148,7 +148,7 @@ fn what_is_forgotten_is_announced() {
 }
 
 #[test]
-fn a_port_that_two_tasks_hold_is_free_when_both_let_go() {
+fn a_port_held_by_two_tasks_is_free_once_both_have_stopped() {
     let mut machine = at_rest();
     let batch = definition("batch", 1, 1, 1);
     machine.define(&batch);

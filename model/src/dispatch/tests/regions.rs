@@ -66,7 +66,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn regions_are_as_if_each_were_alone(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
+    fn each_region_behaves_as_if_it_were_the_only_one(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
         let mut whole = Installation::default();
         let (mut here, mut over_there) = (Installation::default(), empty());
         for (revision, seed) in (1..).zip(seeds) {
@@ -119,7 +119,7 @@ fn arns_and_changes_name_the_region() {
 }
 
 #[test]
-fn the_name_of_the_deployments_own_region_means_what_no_name_means() {
+fn naming_the_home_region_is_the_same_as_naming_no_region() {
     let mut machine = Machine::new();
     let own = Region::new(&machine.state.scope().region);
     machine.must(instance(1).in_region(Some(&own)));
@@ -128,7 +128,7 @@ fn the_name_of_the_deployments_own_region_means_what_no_name_means() {
 }
 
 #[test]
-fn an_instance_is_in_one_region() {
+fn an_instance_belongs_to_only_one_region() {
     let mut machine = Machine::new();
     machine.must(there(Command::CreateCluster(fixture::cluster())));
     machine.must(instance(1));
@@ -139,7 +139,7 @@ fn an_instance_is_in_one_region() {
 }
 
 #[test]
-fn a_region_is_there_while_something_is_in_it() {
+fn a_region_exists_only_while_it_has_resources() {
     let mut machine = Machine::new();
     let setting = |value: Option<&str>| {
         there(Command::PutAccountSetting(crate::ecs::command::AccountSetting {
@@ -157,7 +157,7 @@ fn a_region_is_there_while_something_is_in_it() {
 }
 
 #[test]
-fn a_region_of_nothing_but_a_value_keeps_it() {
+fn a_region_with_only_a_parameter_or_a_secret_is_retained() {
     let parameter = PutParameter {
         tags: Default::default(),
         name: "/db".to_owned(),
@@ -198,7 +198,7 @@ fn a_region_of_nothing_but_a_value_keeps_it() {
 }
 
 #[test]
-fn there_are_only_so_many_regions() {
+fn the_number_of_regions_is_limited() {
     let mut machine = Machine::new();
     for number in 0..REGIONS {
         let region = Region::new(&format!("r{number}"));
@@ -212,7 +212,7 @@ fn there_are_only_so_many_regions() {
 }
 
 #[test]
-fn builds_that_know_of_one_region_read_states_of_one_and_no_others() {
+fn the_snapshot_version_is_1_for_one_region_and_2_for_several() {
     let mut machine = Machine::new();
     assert_eq!(machine.state.encode_snapshot()[0], 1);
     machine.must(there(Command::CreateCluster(fixture::cluster())));

@@ -45,7 +45,7 @@ fn a_task_that_stops_without_a_reason_is_given_one() {
 }
 
 #[test]
-fn a_wrong_clock_on_a_host_moves_no_task_out_of_its_life() {
+fn a_skewed_host_clock_cannot_put_the_start_outside_the_task_lifetime() {
     for skew_s in [-86_400, 86_400] {
         let mut machine = with_tasks(1);
         machine.now = START.plus(Duration::from_secs(10));
@@ -60,14 +60,14 @@ fn a_wrong_clock_on_a_host_moves_no_task_out_of_its_life() {
 }
 
 #[test]
-fn a_running_task_has_a_start_even_if_its_agent_does_not_say_when() {
+fn a_running_task_has_a_start_time_even_if_its_agent_reports_none() {
     let mut machine = with_tasks(1);
     machine.observe(TaskId::new(1), |observed| observed.last_status = TaskStatus::Running);
     assert_eq!(known(&machine, 1).observed.started_at, Some(START));
 }
 
 #[test]
-fn tasks_that_crash_together_are_one_round_and_their_successors_another() {
+fn simultaneous_crashes_count_once_and_a_replacements_crash_counts_again() {
     let mut machine = with_tasks(3);
     for id in 1..=3 {
         machine.now = machine.now.plus(Duration::from_millis(700));
@@ -87,7 +87,7 @@ fn tasks_that_crash_together_are_one_round_and_their_successors_another() {
 }
 
 #[test]
-fn a_crash_after_a_stable_run_begins_a_new_count() {
+fn a_crash_after_a_stable_run_resets_the_crash_count() {
     let mut machine = with_tasks(2);
     machine.end(TaskId::new(1));
     machine.run(TaskId::new(2));
@@ -98,7 +98,7 @@ fn a_crash_after_a_stable_run_begins_a_new_count() {
 }
 
 #[test]
-fn a_task_that_was_told_to_stop_has_not_crashed() {
+fn a_requested_stop_does_not_count_as_a_crash() {
     let mut machine = with_tasks(1);
     machine.must(crate::command::Command::StopTasks(crate::ecs::command::StopTasks {
         service: None,
@@ -112,7 +112,7 @@ fn a_task_that_was_told_to_stop_has_not_crashed() {
 }
 
 #[test]
-fn a_stopped_task_stays_so_whatever_is_reported() {
+fn a_stopped_task_stays_stopped_whatever_is_reported() {
     let mut machine = with_tasks(1);
     machine.end(TaskId::new(1));
     machine.run(TaskId::new(1));
@@ -121,7 +121,7 @@ fn a_stopped_task_stays_so_whatever_is_reported() {
 }
 
 #[test]
-fn what_a_caller_changed_is_held_until_its_container_stops() {
+fn overridden_resources_are_held_until_their_container_stops() {
     // The task definition gives `app` 100 CPU units and `sidecar` 50. The request overrides `app` with 400.
     let mut machine = Machine::new();
     let mut web = definition("web", 1, 100, 10);

@@ -54,7 +54,7 @@ fn change(machine: &Machine, seen: u64, deletion: Option<Deletion>) -> Command {
 }
 
 #[test]
-fn of_two_who_write_the_same_version_the_second_writes_again() {
+fn a_second_write_of_the_same_parameter_version_is_stale() {
     let mut machine = Machine::new();
     machine.must(put(&machine, 1));
     let again = machine.apply(put(&machine, 1));
@@ -70,7 +70,7 @@ fn of_two_who_write_the_same_version_the_second_writes_again() {
 }
 
 #[test]
-fn a_deleted_secret_is_forgotten_when_its_window_is_over_and_not_when_it_was_restored() {
+fn a_deleted_secret_is_purged_after_its_window_unless_restored() {
     let mut machine = Machine::new();
     machine.must(change(&machine, 0, None));
     assert_eq!(machine.apply(change(&machine, 0, None)), Err(Rejection::Stale { seen: 0, current: 1 }));

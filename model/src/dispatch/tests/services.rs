@@ -23,7 +23,7 @@ fn generation(machine: &Machine, name: &str) -> u64 {
 }
 
 #[test]
-fn a_service_is_born_with_one_primary_deployment_and_no_past() {
+fn a_new_service_must_be_active_and_have_one_primary_deployment() {
     let mut machine = two_services();
     let definition = definition("web", 1, 1, 1);
     let fresh = service("new", 1, &definition.key);
@@ -41,7 +41,7 @@ fn a_service_is_born_with_one_primary_deployment_and_no_past() {
 }
 
 #[test]
-fn a_later_service_of_the_same_name_refuses_what_was_decided_for_the_earlier() {
+fn a_recreated_service_rejects_commands_planned_for_its_predecessor() {
     let mut machine = two_services();
     let key = service_key("web");
     machine.must(Command::DeleteService(key.clone()));
@@ -65,7 +65,7 @@ fn a_later_service_of_the_same_name_refuses_what_was_decided_for_the_earlier() {
 }
 
 #[test]
-fn a_deployment_id_is_used_once() {
+fn a_deployment_id_cannot_be_reused() {
     let mut machine = two_services();
     let update = ServiceUpdate {
         key: service_key("web"),
@@ -108,7 +108,7 @@ fn a_service_starts_and_stops_its_own_tasks_only() {
 }
 
 #[test]
-fn a_task_begins_as_placed_whatever_the_command_says_of_it() {
+fn a_new_task_is_pending_whatever_status_the_command_gives_it() {
     let mut machine = two_services();
     let web = definition("web", 1, 1, 1);
     let mut strange = task(1, 1, &web, "g");

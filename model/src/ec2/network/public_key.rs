@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_reads_as_it_is_written_and_nothing_else_is_one() {
+    fn a_key_round_trips_through_text_and_malformed_text_is_rejected() {
         let text = "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=";
         let key: PublicKey = text.parse().expect("the key is valid");
         assert_eq!(key.to_string(), text);

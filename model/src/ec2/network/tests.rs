@@ -16,7 +16,7 @@ fn placed(number: u128, place: &str) -> Command {
 }
 
 #[test]
-fn a_block_is_read_as_it_is_written() {
+fn a_block_round_trips_through_text() {
     for text in ["100.64.0.0/10", "10.1.2.0/24", "0.0.0.0/0", "10.0.0.7/32"] {
         assert_eq!(block(text).to_string(), text);
     }
@@ -26,7 +26,7 @@ fn a_block_is_read_as_it_is_written() {
 }
 
 #[test]
-fn blocks_overlap_when_one_holds_the_other() {
+fn blocks_overlap_when_one_contains_the_other() {
     let rows = [
         ("10.0.0.0/8", "10.1.0.0/16", true),
         ("10.1.0.0/16", "10.0.0.0/8", true),
@@ -46,7 +46,7 @@ fn tasks_get_neither_the_first_address_nor_the_last() {
 }
 
 #[test]
-fn a_block_is_not_given_twice_while_it_is_in_use() {
+fn a_block_is_not_allocated_twice_while_it_is_in_use() {
     let mut machine = Machine::new();
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
     let mut given = BTreeSet::new();
@@ -69,7 +69,7 @@ fn a_block_is_not_given_twice_while_it_is_in_use() {
 }
 
 #[test]
-fn a_block_of_another_size_is_in_the_way_as_well() {
+fn allocation_avoids_a_used_block_of_another_size() {
     let mut machine = Machine::new();
     machine.must(placed(1, "10.0.0.0/23"));
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
@@ -78,7 +78,7 @@ fn a_block_of_another_size_is_in_the_way_as_well() {
 }
 
 #[test]
-fn apply_refuses_a_block_that_somebody_has_also_in_another_region() {
+fn apply_rejects_a_block_that_is_in_use_in_any_region() {
     let mut machine = Machine::new();
     machine.must(placed(1, "10.0.0.0/24"));
     assert!(machine.apply(placed(2, "10.0.0.128/25")).is_err());
@@ -91,7 +91,7 @@ fn apply_refuses_a_block_that_somebody_has_also_in_another_region() {
 }
 
 #[test]
-fn ids_follow_from_the_task() {
+fn network_ids_are_derived_from_the_task_id_and_address() {
     let task = TaskId::new(0xabc);
     assert_eq!(attachment_id(task), "00000000-0000-0000-0000-000000000abc");
     assert_eq!(interface_id(TaskId::new(u128::MAX)), "eni-fffffffffffffffff");

@@ -58,7 +58,7 @@ fn cluster(user_data: impl AsRef<[u8]>) -> Result<Option<String>, Error> {
 }
 
 #[test]
-fn every_usual_form_gives_the_cluster() {
+fn the_cluster_is_found_in_every_common_form() {
     for form in FORMS {
         let expected = Ok(Some("prod".to_owned()));
         assert_eq!(cluster(form), expected, "{form}");
@@ -71,7 +71,7 @@ fn every_usual_form_gives_the_cluster() {
 }
 
 #[test]
-fn every_usual_form_gives_the_attributes() {
+fn the_attributes_are_found_in_every_common_form() {
     let forms = [
         r#"echo 'ECS_INSTANCE_ATTRIBUTES={"stack": "blue 2"}' >> /etc/ecs/ecs.config"#,
         r#"echo ECS_INSTANCE_ATTRIBUTES={\"stack\": \"blue 2\"} >> /etc/ecs/ecs.config"#,
@@ -126,7 +126,7 @@ fn expansion_is_bounded() {
 
 proptest! {
     #[test]
-    fn any_name_is_found_among_other_commands(
+    fn any_cluster_name_is_found_among_other_commands(
         name in "[a-zA-Z0-9_-]{1,40}",
         form in prop::sample::select(&FORMS[..4]),
         before in "(yum install -y jq\n|# it's\n|X=[$]\\(date\\)\n|echo \"a;b\" > f\n|cat <<E\n'\nE\n){0,6}",

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_uneven_division_is_corrected_from_both_sides() {
+    fn adding_and_removing_tasks_both_correct_an_uneven_division() {
         let items = [item("f", 1, 1), item("s", 0, 1)];
         let mut division = Division { items: &items, counts: vec![3, 0] };
         assert_eq!((0..3).filter_map(|_| division.add()).collect::<String>(), "ssf");

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_is_told_in_a_sentence() {
+    fn a_decision_is_explained_in_one_sentence() {
         let zones = SpreadField::Attribute(crate::ecs::attribute::AVAILABILITY_ZONE.into());
         let chosen = Decision {
             how: How::Ranked,

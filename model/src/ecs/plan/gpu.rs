@@ -37,7 +37,7 @@ mod tests {
     use crate::fixture::{Machine, definition, instance, task};
 
     #[test]
-    fn no_gpu_is_given_twice() {
+    fn no_gpu_is_assigned_twice() {
         let mut machine = Machine::new();
         let mut host = instance(1, "a", 1000, 1000);
         host.capacity.gpu_ids = ["gpu-0", "gpu-1", "gpu-2"].map(str::to_owned).to_vec();

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_fetches_on_a_few_hosts_for_each_task() {
+    fn a_deployment_prefetches_on_a_few_hosts_per_task() {
         let machine = machine(8, 2);
         let found = fetched(&machine).expect("the deployment is in progress");
         assert_eq!(found.instances.len(), 2 * HOSTS_PER_TASK);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_run_the_service_come_first_and_those_that_cannot_take_it_never() {
+    fn prefers_hosts_running_the_service_and_skips_ineligible_hosts() {
         let mut machine = machine(9, 1);
         let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
         let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_have_a_task_of_the_deployment_are_left_alone() {
+    fn skips_hosts_that_have_a_task_of_the_deployment() {
         let mut machine = machine(9, 2);
         let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
         let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_fetched_once_a_deployment_is_over() {
+    fn nothing_is_prefetched_after_a_deployment_completes() {
         let mut machine = machine(1, 0);
         let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
         let advance = crate::ecs::command::AdvanceService {

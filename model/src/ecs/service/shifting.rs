@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_strategy_ends_with_everything() {
+    fn every_strategy_ends_with_all_traffic_shifted() {
         let pause = Duration::from_secs(60);
         let rows: [(Steps, &[u32]); 5] = [
             (Steps::AtOnce, &[1_000]),

@@ -85,7 +85,7 @@ mod tests {
     use crate::core::id::TaskDefinitionKey;
 
     #[test]
-    fn its_share_is_rounded_up() {
+    fn the_computed_desired_count_is_rounded_up() {
         let definition = TaskDefinitionKey { family: "web".into(), revision: 1 };
         let now = Timestamp::default();
         let set = |scale_basis_points, status| TaskSet {

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_with_an_address_of_its_own_goes_through_more_statuses() {
+    fn a_task_with_its_own_ip_address_shows_more_statuses() {
         use crate::ecs::task::DesiredStatus::{Running, Stopped};
         use ContainerStatus as Container;
         let definition = fixture::definition("web", 1, 1, 1);

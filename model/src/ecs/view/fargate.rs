@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_that_isolate_them_and_want_them_get_tasks() {
+    fn fargate_tasks_need_hosts_that_isolate_and_have_not_opted_out() {
         let constraint = Expression::parse(CONSTRAINT).expect("the constraint is a valid expression");
         let takes = |attributes: &[(&str, Option<&str>)]| {
             let mut instance = fixture::instance(1, "here", 1024, 1024);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_stays_with_its_proxy_until_that_is_lost() {
+    fn a_virtual_ip_stays_with_its_proxy_until_the_proxy_is_lost() {
         let mut state = Installation::default();
         for last in 1..=4 {
             let balancer = LoadBalancer {

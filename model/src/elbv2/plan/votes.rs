@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_the_checkers_prove_health_and_more_than_half_disprove_it() {
+    fn healthy_needs_half_of_the_checkers_and_unhealthy_more_than_half() {
         // Each character is one checker's result: `h` healthy, `u` unhealthy, `i` initial, `-` no report.
         let rows = [
             ("", None),

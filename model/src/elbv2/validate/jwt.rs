@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_checked_is_refused() {
+    fn invalid_jwt_validation_actions_are_rejected() {
         let claim = |name: &str, format: &str, values: &[&str]| pb::JwtClaim {
             name: Some(name.into()),
             format: Some(format.into()),

@@ -103,7 +103,7 @@ fn create(
 }
 
 #[test]
-fn a_service_names_a_target_group_and_a_port_that_are_there() {
+fn a_service_must_name_an_existing_target_group_and_container_port() {
     let mut world = World::new();
     vpc(&mut world);
     let group = balanced(&mut world);
@@ -131,7 +131,7 @@ fn a_service_names_a_target_group_and_a_port_that_are_there() {
 }
 
 #[test]
-fn what_is_made_twice_is_made_once_and_what_is_used_stays() {
+fn creation_is_idempotent_and_groups_and_ports_in_use_are_protected() {
     let mut world = World::new();
     let group = balanced(&mut world);
     let mut admission = world.admission();
@@ -219,7 +219,7 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_had_at_an_address_of_its_own() {
+fn a_load_balancer_whose_port_is_taken_gets_a_virtual_ip() {
     let mut world = World::new();
     let group = balanced(&mut world);
     world.pool = Pool::new(vec!["127.1.0.0/24".parse().expect("a valid CIDR block")]);
@@ -253,7 +253,7 @@ fn a_port_that_is_taken_is_had_at_an_address_of_its_own() {
 }
 
 #[test]
-fn of_two_concurrent_listeners_on_one_port_the_second_is_rejected() {
+fn the_second_of_two_concurrent_listeners_on_a_port_is_rejected() {
     let mut world = World::new();
     world.state.level = crate::level::KNOWN;
     let fixed = pb::FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
@@ -276,7 +276,7 @@ fn of_two_concurrent_listeners_on_one_port_the_second_is_rejected() {
 }
 
 #[test]
-fn a_target_group_stays_with_its_load_balancer_as_long_as_one_port_forwards_there() {
+fn a_target_group_is_in_use_while_any_listener_forwards_to_it() {
     let mut world = World::new();
     let group = balanced(&mut world);
     let second = pb::CreateListenerRequest { port: Some(81), ..listener(&world, "web", &group) };

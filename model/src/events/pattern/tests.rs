@@ -57,7 +57,7 @@ fn each_operator_matches_as_documented() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_patterns_get_specific_error_messages() {
     let (deep, long) =
         (format!(r#"{{"{}":[1]}}"#, "a.".repeat(40)), format!(r#"{{"a":["{}"]}}"#, "x".repeat(4090)));
     let rows = [
@@ -157,14 +157,14 @@ fn pattern() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn the_index_finds_what_trying_all_finds(patterns in prop::collection::vec(pattern(), 1..20), event in event()) {
+    fn the_index_finds_the_same_matches_as_a_linear_scan(patterns in prop::collection::vec(pattern(), 1..20), event in event()) {
         let parsed = patterns.iter().map(|it| (it.to_string(), Pattern::parse(&it.to_string()).unwrap()));
         let expected: Vec<_> = patterns.iter().filter(|it| matches(it, &event)).map(Value::to_string).collect();
         prop_assert_eq!(Index::new(parsed.collect()).find(&Fields::of(&event)).matched, expected);
     }
 
     #[test]
-    fn or_is_either_and_an_array_is_any_element(a in pattern(), b in pattern(), x in event(), y in event()) {
+    fn or_matches_either_pattern_and_an_array_matches_any_element(a in pattern(), b in pattern(), x in event(), y in event()) {
         prop_assert_eq!(matches(&json!({"$or": [a, b]}), &x), matches(&a, &x) || matches(&b, &x));
         prop_assert_eq!(matches(&json!({"k": a}), &json!({"k": [x, y]})), matches(&a, &x) || matches(&a, &y));
     }

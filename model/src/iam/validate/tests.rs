@@ -47,7 +47,7 @@ fn entities() -> (World, String) {
 }
 
 #[test]
-fn of_two_conflicting_requests_the_second_is_rejected() {
+fn the_second_of_two_conflicting_requests_is_rejected() {
     let (mut world, arn) = entities();
     let (admission, view) = (world.admission(), world.state.clone());
     let (user_name, group_name) = (Some("ana".to_owned()), Some("team".to_owned()));
@@ -124,7 +124,7 @@ fn an_older_controller_cannot_read_a_limited_key_as_an_administrator() {
 }
 
 #[test]
-fn a_removed_client_id_does_not_return_with_a_concurrent_update() {
+fn a_concurrent_update_does_not_restore_a_removed_client_id() {
     let mut world = World::new();
     let request = pb::CreateOpenIdConnectProviderRequest {
         url: Some("https://ci.example.com".into()),

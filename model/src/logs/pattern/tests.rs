@@ -11,7 +11,7 @@ fn check(rows: &[(&str, &str, bool)]) {
 }
 
 #[test]
-fn terms_are_all_wanted_some_wanted_or_unwanted() {
+fn terms_can_be_required_optional_or_excluded() {
     check(&[
         ("", "anything", true),
         ("  ", "anything", true),
@@ -36,7 +36,7 @@ fn terms_are_all_wanted_some_wanted_or_unwanted() {
 }
 
 #[test]
-fn conditions_on_json_compare_members() {
+fn json_conditions_compare_fields() {
     let event = r#"{"level":"error","status":404,"size":1.5e3,"ok":false,"none":null,"user":{"id":"u-1","tags":["a","b"]},"a.b":1}"#;
     let rows = [
         (r#"{ $.level = "error" }"#, true),
@@ -70,7 +70,7 @@ fn conditions_on_json_compare_members() {
 }
 
 #[test]
-fn conditions_on_columns_count_and_compare_them() {
+fn column_patterns_check_the_number_and_values_of_columns() {
     let line = r#"127.0.0.1 - frank [10/Oct/2000:13:25:15 -0700] "GET /index.html HTTP/1.0" 404 1534"#;
     let rows = [
         ("[ip, user, name, time, request, status, bytes]", true),
@@ -92,7 +92,7 @@ fn conditions_on_columns_count_and_compare_them() {
 }
 
 #[test]
-fn what_is_no_pattern_is_refused_with_the_place() {
+fn invalid_patterns_are_rejected_with_the_error_position() {
     let long = "x".repeat(FILTER_PATTERN_LENGTH + 1);
     let deep = format!("{{ {} $.a = 1", "(".repeat(40));
     let rows = [
@@ -120,14 +120,14 @@ fn what_is_no_pattern_is_refused_with_the_place() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_makes_it_panic(pattern in ".{0,60}", message in ".{0,60}") {
+    fn arbitrary_patterns_do_not_panic(pattern in ".{0,60}", message in ".{0,60}") {
         if let Ok(pattern) = Pattern::parse(&pattern) {
             pattern.matches(&message);
         }
     }
 
     #[test]
-    fn no_text_of_its_own_signs_makes_it_panic(pattern in r#"[\[{][a $.*="%\[\](){}|&<>!,1é]{0,40}[\]}]"#) {
+    fn patterns_of_special_characters_do_not_panic(pattern in r#"[\[{][a $.*="%\[\](){}|&<>!,1é]{0,40}[\]}]"#) {
         if let Ok(pattern) = Pattern::parse(&pattern) {
             pattern.matches(r#"{"a":{"é":["1",null]}} [x] "y"#);
         }

@@ -42,7 +42,7 @@ fn name_of_error<T: std::fmt::Debug>(result: Result<T, ApiError>) -> &'static st
 }
 
 #[test]
-fn a_group_is_made_once_and_found_by_name_and_arn() {
+fn a_group_is_created_once_and_found_by_name_and_arn() {
     let state = with_group("/ecs/web");
     let again = pb::CreateLogGroupRequest { log_group_name: Some("/ecs/web".into()), ..Default::default() };
     assert_eq!(name_of_error(create(&again, &state, &mut admission())), "ResourceAlreadyExistsException");
@@ -58,7 +58,7 @@ fn a_group_is_made_once_and_found_by_name_and_arn() {
 }
 
 #[test]
-fn retention_and_tags_change_a_group_and_only_as_they_may() {
+fn valid_retention_and_tag_changes_update_a_group() {
     let mut state = with_group("g");
     let retain = |days| pb::PutRetentionPolicyRequest {
         log_group_name: Some("g".into()),
@@ -98,7 +98,7 @@ fn put(events: &[(i64, &str)]) -> pb::PutLogEventsRequest {
 }
 
 #[test]
-fn a_batch_of_events_keeps_to_its_bounds() {
+fn an_invalid_or_oversized_batch_of_events_is_rejected() {
     let state = with_group("g");
     let now = NOW.unix_ms();
     let long = "x".repeat(1 << 20);
@@ -121,7 +121,7 @@ fn a_batch_of_events_keeps_to_its_bounds() {
 }
 
 #[test]
-fn events_that_are_too_old_or_too_new_are_left_out_and_told() {
+fn events_that_are_too_old_or_too_new_are_skipped_and_reported() {
     let mut state = with_group("g");
     let (now, hour) = (NOW.unix_ms(), 3_600_000);
     let old = event::put(&put(&[(now - 15 * 24 * hour, "a"), (now - 14 * 24 * hour, "b")]), &state, NOW);
@@ -155,7 +155,7 @@ fn events_that_are_too_old_or_too_new_are_left_out_and_told() {
 }
 
 #[test]
-fn a_reader_goes_on_where_it_was_and_keeps_its_token_at_the_end() {
+fn a_token_resumes_a_read_and_is_unchanged_at_the_end_of_the_stream() {
     let state = with_group("g");
     let request = |token: Option<String>, start_from_head| pb::GetLogEventsRequest {
         log_group_name: Some("g".into()),
@@ -181,7 +181,7 @@ fn a_reader_goes_on_where_it_was_and_keeps_its_token_at_the_end() {
 }
 
 #[test]
-fn a_reader_at_the_end_keeps_its_token_though_all_it_read_has_expired() {
+fn the_token_at_the_end_is_unchanged_after_all_events_have_expired() {
     let mut state = with_group("g");
     let retain =
         pb::PutRetentionPolicyRequest { log_group_name: Some("g".into()), retention_in_days: Some(1) };
@@ -201,7 +201,7 @@ fn a_reader_at_the_end_keeps_its_token_though_all_it_read_has_expired() {
 }
 
 #[test]
-fn a_pattern_for_names_of_groups_minds_their_case() {
+fn log_group_name_patterns_are_case_sensitive() {
     let state = with_group("/ecs/DataLogs");
     let found = |pattern: &str| {
         let request = pb::DescribeLogGroupsRequest {
@@ -214,7 +214,7 @@ fn a_pattern_for_names_of_groups_minds_their_case() {
 }
 
 #[test]
-fn a_filter_says_what_is_wrong_with_its_pattern() {
+fn filtering_includes_the_end_time_and_rejects_invalid_patterns() {
     let state = with_group("g");
     let request = |pattern: &str| pb::FilterLogEventsRequest {
         log_group_name: Some("g".into()),
@@ -230,7 +230,7 @@ fn a_filter_says_what_is_wrong_with_its_pattern() {
 }
 
 #[test]
-fn a_protected_group_stays_until_it_is_protected_no_more() {
+fn a_group_cannot_be_deleted_while_deletion_protection_is_on() {
     let mut state = with_group("g");
     let protect = |is_protected| pb::PutLogGroupDeletionProtectionRequest {
         log_group_identifier: Some("g".into()),

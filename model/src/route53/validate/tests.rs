@@ -76,7 +76,7 @@ fn concurrent_changes_conflict_only_over_the_same_record_set() {
 }
 
 #[test]
-fn agents_are_told_only_what_changed_and_a_deleted_zone_leaves_nothing() {
+fn agents_receive_only_changes_and_a_deleted_zone_leaves_no_state() {
     let mut world = World::new();
     let id = zone(&mut world, "shop.test");
     let mut step = |change: &str| {

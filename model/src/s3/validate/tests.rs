@@ -79,7 +79,7 @@ fn keys(world: &World) -> Vec<&str> {
 }
 
 #[test]
-fn of_two_conditional_writes_that_were_both_validated_only_the_first_is_applied() {
+fn only_the_first_of_two_racing_conditional_writes_is_applied() {
     let mut world = world();
     let absent = pb::Conditions { if_none_match: Some("*".to_owned()), ..Default::default() };
     let unchanged = pb::Conditions { if_match: Some("1".to_owned()), ..Default::default() };
@@ -93,7 +93,7 @@ fn of_two_conditional_writes_that_were_both_validated_only_the_first_is_applied(
 }
 
 #[test]
-fn blobs_that_may_have_been_swept_are_never_taken_over() {
+fn a_write_never_reuses_blobs_that_may_have_been_deleted() {
     let mut world = world();
     write(&mut world, "a", 1);
     let source =
@@ -135,7 +135,7 @@ fn an_upload_is_completed_once_from_valid_parts_and_frees_the_others() {
 }
 
 #[test]
-fn a_full_index_takes_no_new_object_but_lets_one_be_replaced() {
+fn a_full_index_rejects_new_objects_but_allows_replacements() {
     let mut world = world();
     write(&mut world, "state", 1);
     world.state.s3.bucket_mut(BUCKET).unwrap().index_bytes = INDEX_BYTES;

@@ -145,7 +145,7 @@ fn a_failed_task_is_run_again_and_the_last_exit_code_is_recorded() {
 }
 
 #[test]
-fn a_failed_delivery_gives_its_run_a_reason() {
+fn a_failed_delivery_sets_the_reason_of_its_run() {
     let mut clock = Clock::with_job(json!({}));
     for code in ["RESOURCE:MEMORY", "NO_CONTAINER_INSTANCES", "AccessDeniedException", "ClientException"] {
         clock.pass(60);
@@ -157,7 +157,7 @@ fn a_failed_delivery_gives_its_run_a_reason() {
 }
 
 #[test]
-fn the_overlap_policy_decides_about_a_second_run() {
+fn the_overlap_policy_determines_whether_a_second_run_starts() {
     let rows = [
         ("allow", false, [Status::Running, Status::Starting], [Status::Succeeded, Status::Starting]),
         ("skip", false, [Status::Running, Status::Overlap], [Status::Succeeded, Status::Overlap]),
@@ -192,7 +192,7 @@ fn a_run_is_stopped_at_its_timeout_and_not_run_again() {
 }
 
 #[test]
-fn after_an_outage_the_newest_fire_time_runs_and_the_others_are_one_entry() {
+fn after_an_outage_only_the_newest_fire_time_runs() {
     let mut clock = Clock::with_job(json!({}));
     clock.pass(24 * 3_600 + 30);
     let runs: Vec<_> = clock.runs().iter().map(|run| (run.status, run.fire_times)).collect();
@@ -208,7 +208,7 @@ fn fire_times_before_a_restore_are_not_run() {
 }
 
 #[test]
-fn the_plan_of_an_earlier_leader_is_void() {
+fn the_plan_of_an_earlier_leader_is_rejected() {
     let mut clock = Clock::with_job(json!({}));
     let earlier =
         plan(&clock.world.state, &key(), clock.now.plus(Duration::from_secs(60))).commands.remove(0);

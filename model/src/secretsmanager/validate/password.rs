@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_that_is_not_excluded_is_in_it() {
+    fn a_password_contains_every_character_class_that_is_not_excluded() {
         for length in [4, 32, LONGEST] {
             let request =
                 pb::GetRandomPasswordRequest { password_length: Some(length), ..Default::default() };
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_excluded_is_not_in_it() {
+    fn a_password_contains_no_excluded_characters() {
         let request = pb::GetRandomPasswordRequest {
             password_length: Some(500),
             exclude_characters: Some("abc123".to_owned()),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_made_is_refused() {
+    fn unsatisfiable_password_requests_are_rejected() {
         let none = pb::GetRandomPasswordRequest {
             exclude_lowercase: Some(true),
             exclude_uppercase: Some(true),

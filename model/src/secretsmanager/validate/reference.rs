@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arn_names_one_secret_whole() {
+    fn an_arn_must_match_the_region_account_and_suffix_of_the_secret() {
         let mut machine = Machine::new();
         machine.must(app(1));
         machine.must(app(2).in_region(Some(&Region::new("eu-west-1"))));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_parts_keep_their_colons() {
+    fn empty_parts_of_a_reference_count_as_absent() {
         let arn = "arn:aws:secretsmanager:us-east-1:000000000000:secret:db-AbCdEf";
         let rows = [
             (String::new(), [None, None, None]),

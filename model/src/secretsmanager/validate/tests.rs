@@ -15,7 +15,7 @@ fn create(name: &str) -> pb::CreateSecretRequest {
 }
 
 #[test]
-fn the_first_version_is_the_current_one_whatever_else_it_is() {
+fn the_first_version_is_current_even_if_given_other_labels() {
     let mut world = World::new();
     let mut admission = world.admission();
     let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission)
@@ -54,7 +54,7 @@ fn a_stage_that_is_given_twice_is_stored_once() {
 }
 
 #[test]
-fn the_limit_is_on_the_value_and_not_on_its_base_64() {
+fn the_size_limit_applies_to_the_decoded_binary_value() {
     let mut world = World::new();
     let mut admission = world.admission();
     let mut taken = |bytes: usize| {
@@ -66,7 +66,7 @@ fn the_limit_is_on_the_value_and_not_on_its_base_64() {
 }
 
 #[test]
-fn what_is_taken_is_kept_or_refused() {
+fn replica_regions_are_rejected_and_the_sort_order_is_honoured() {
     let mut world = World::new();
     let mut admission = world.admission();
     let elsewhere = pb::ReplicaRegion { region: Some("eu-west-1".to_owned()), ..Default::default() };

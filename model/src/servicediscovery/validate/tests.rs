@@ -107,7 +107,7 @@ fn told(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn a_task_is_found_as_long_as_it_runs_and_stops_once_its_name_is_forgotten() {
+fn a_task_is_discoverable_while_running_and_stops_after_the_dns_ttl() {
     let mut world = World::new();
     let id = api(&mut world, &["A", "SRV"]);
     vpc(&mut world);
@@ -145,7 +145,7 @@ fn a_task_is_found_as_long_as_it_runs_and_stops_once_its_name_is_forgotten() {
 }
 
 #[test]
-fn a_registry_is_one_that_the_tasks_can_be_in() {
+fn a_service_registry_must_exist_and_match_the_task_definition() {
     let mut world = World::new();
     api(&mut world, &["SRV"]);
     vpc(&mut world);
@@ -177,7 +177,7 @@ fn a_registry_is_one_that_the_tasks_can_be_in() {
 }
 
 #[test]
-fn a_name_belongs_to_its_namespace_and_its_namespace_to_the_account() {
+fn namespace_names_and_service_references_are_validated() {
     let mut world = World::new();
     let id = api(&mut world, &["A"]);
     let mut admission = world.admission();
@@ -204,7 +204,7 @@ fn a_name_belongs_to_its_namespace_and_its_namespace_to_the_account() {
 }
 
 #[test]
-fn who_is_registered_by_hand_is_found_with_what_was_said() {
+fn manually_registered_instances_are_discovered_by_attribute() {
     let mut world = World::new();
     let id = api(&mut world, &["A"]);
     let register = |instance: &str, address: &str| pb::RegisterInstanceRequest {

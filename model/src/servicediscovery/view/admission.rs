@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_and_a_host_that_it_treats_specially_have_a_kind_of_caller_in_common() {
+    fn a_policy_shares_a_caller_category_with_every_host_it_affects() {
         let (address, block) = (Ipv4Addr::new(10, 0, 0, 7), "10.0.0.0/24".parse::<Block>().unwrap());
         let (group, vpc_id) = ("sg-1".to_owned(), "vpc-1".to_owned());
         let in_subnet = [((vpc_id.clone(), block), [address].into())].into();

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_lets_out_to_ports_groups_and_addresses() {
+    fn egress_rules_match_by_port_group_and_address() {
         let address = |last| Ipv4Addr::new(10, 0, 0, last);
         let wanted = Wanted {
             port: 80,

@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_a_word_or_a_path_from_the_root() {
+    fn name_must_be_a_single_word_or_an_absolute_path() {
         for name in ["db", "/db", "/prod/web/db.url", "a-b_c"] {
             assert!(check_name(name).is_ok(), "{name}");
         }
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_the_size_of_its_tier() {
+    fn value_size_is_limited_by_the_tier() {
         let put = |bytes: usize, tier: &str| pb::PutParameterRequest {
             value: Some("x".repeat(bytes)),
             tier: Some(tier.to_owned()),

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_say_what_is_wanted() {
+    fn document_determines_the_kind_of_session() {
         let forward = "AWS-StartPortForwardingSession";
         let remote = "AWS-StartPortForwardingSessionToRemoteHost";
         let port: (&str, &[&str]) = ("portNumber", &["80"]);

@@ -230,7 +230,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whoever_follows_and_whoever_hears_the_differences_know_the_whole(
+    fn incremental_view_and_agents_match_the_full_computation(
         seeds in proptest::collection::vec(any::<u64>(), 1..120),
         encrypted in any::<bool>(),
     ) {
@@ -280,7 +280,7 @@ fn id(number: u128) -> InstanceId {
 }
 
 #[test]
-fn an_agent_hears_of_the_others_that_have_blocks() {
+fn agent_peers_are_the_other_instances_with_address_blocks() {
     let mut world = World::new();
     world.place(1, 1, 0);
     world.place(2, 2, 0);
@@ -302,7 +302,7 @@ fn an_agent_hears_of_the_others_that_have_blocks() {
 }
 
 #[test]
-fn where_everything_is_encrypted_only_those_with_keys_hear_of_each_other() {
+fn only_instances_with_keys_are_peers_on_an_encrypted_network() {
     let mut world = World::new();
     for (number, key) in [(1, 1), (2, 2), (3, 0)] {
         world.place(number, u8::try_from(number).unwrap(), key);
@@ -320,7 +320,7 @@ fn where_everything_is_encrypted_only_those_with_keys_hear_of_each_other() {
 }
 
 #[test]
-fn what_changes_nothing_of_the_network_is_not_told() {
+fn changes_that_do_not_affect_the_network_send_no_update() {
     let mut world = World::new();
     world.place(1, 1, 0);
     world.place(2, 2, 0);
@@ -336,7 +336,7 @@ fn what_changes_nothing_of_the_network_is_not_told() {
 }
 
 #[test]
-fn who_lets_in_a_load_balancer_lets_in_the_hosts_that_it_is_on() {
+fn load_balancer_security_group_contains_all_hosts() {
     let mut world = World::new();
     world.place(1, 1, 0);
     world.place(2, 2, 0);

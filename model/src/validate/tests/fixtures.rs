@@ -90,7 +90,7 @@ pub(super) fn requests() -> Vec<pb::RegisterTaskDefinitionRequest> {
 }
 
 #[test]
-fn register_or_are_refused_as_by_ecs() {
+fn fixtures_are_registered_or_rejected_as_on_ecs() {
     let mut world = World::new();
     let mut wrong = Vec::new();
     for (name, json) in fixtures() {
@@ -106,7 +106,7 @@ fn register_or_are_refused_as_by_ecs() {
 }
 
 #[test]
-fn require_the_attributes_that_ecs_computed() {
+fn required_attributes_match_those_computed_by_ecs() {
     let mut world = World::new();
     let mut compared = 0;
     for (name, json) in fixtures() {
@@ -131,7 +131,7 @@ fn require_the_attributes_that_ecs_computed() {
 }
 
 #[test]
-fn are_compatible_with_the_launch_types_that_ecs_listed() {
+fn compatibilities_match_those_listed_by_ecs() {
     let mut world = World::new();
     for (name, json) in fixtures() {
         let (Some(recorded), Ok(request)) =

@@ -217,7 +217,7 @@ fn furnished() -> World {
 }
 
 #[test]
-fn described_definitions_register_as_the_same() {
+fn described_definitions_register_again_unchanged() {
     let mut world = World::new();
     let admitted = fixtures::requests().iter().filter(|request| registers_again(&mut world, request)).count();
     assert!(admitted >= 20, "{admitted}");
@@ -227,7 +227,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn disturbed_definitions_are_answered_and_register_as_the_same(seed: u64, at: prop::sample::Index) {
+    fn mutated_definitions_are_rejected_or_register_again_unchanged(seed: u64, at: prop::sample::Index) {
         let mut world = World::new();
         let mut chaos = Chaos(Ids::from_seed(seed.into()));
         let requests = fixtures::requests();
@@ -241,7 +241,7 @@ proptest! {
     }
 
     #[test]
-    fn random_requests_are_answered(seed: u64) {
+    fn random_requests_succeed_or_fail_with_a_message(seed: u64) {
         let mut world = furnished();
         let mut chaos = Chaos(Ids::from_seed(seed.into()));
         let mut admission = world.admission();
@@ -283,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_from_agents_are_answered(bytes: Vec<u8>) {
+    fn random_bytes_from_agents_cause_no_panic(bytes: Vec<u8>) {
         let world = World::new();
         if let Ok(hello) = agent::Hello::decode(bytes.as_slice()) {
             let (addressing, now) = (Addressing::DEFAULT, Timestamp::default());

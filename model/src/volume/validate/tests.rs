@@ -205,7 +205,7 @@ fn steps_of_a_move() -> [Step; 4] {
 }
 
 #[test]
-fn a_replacement_starts_on_the_same_host_after_the_old_writer_has_exited() {
+fn replacement_starts_on_the_same_host_after_the_old_writer_exits() {
     let mut cluster = Cluster::with_database();
     let old = cluster.only("db");
     cluster.deploy("db", &[("rows", true)]);
@@ -220,7 +220,7 @@ fn a_replacement_starts_on_the_same_host_after_the_old_writer_has_exited() {
 }
 
 #[test]
-fn a_renamed_service_waits_for_the_writer_of_the_deleted_one() {
+fn renamed_service_waits_for_the_deleted_services_writer_to_exit() {
     let mut cluster = Cluster::with_database();
     cluster.machine.must(Command::DeleteService(service_key("db")));
     cluster.create("database", &[("rows", true)], json!({})).unwrap();
@@ -231,7 +231,7 @@ fn a_renamed_service_waits_for_the_writer_of_the_deleted_one() {
 }
 
 #[test]
-fn a_service_waits_for_a_drained_or_lost_host_until_its_volume_is_released() {
+fn service_waits_for_a_drained_or_lost_host_until_volume_release() {
     let mut cluster = Cluster::with_database();
     let task = cluster.only("db");
     cluster.set_status(task.instance, InstanceStatus::Draining);
@@ -254,7 +254,7 @@ fn a_service_waits_for_a_drained_or_lost_host_until_its_volume_is_released() {
 }
 
 #[test]
-fn volumes_that_one_task_mounts_are_bound_and_moved_together() {
+fn volumes_mounted_by_one_task_are_bound_and_moved_together() {
     let mut cluster = Cluster::new();
     cluster.register(&definition("both", &[("rows", true), ("files", true)])).unwrap();
     cluster.create("db", &[("rows", true)], json!({"desiredCount": 3})).unwrap();
@@ -301,7 +301,7 @@ fn a_deployed_service_keeps_its_data_when_the_label_is_added_or_rolled_back() {
 }
 
 #[test]
-fn a_move_that_is_interrupted_too_often_fails_and_the_service_returns() {
+fn move_interrupted_too_often_fails_and_the_service_restarts() {
     let mut cluster = Cluster::with_database();
     let host = cluster.only("db").instance;
     cluster.start_move().unwrap();
@@ -313,7 +313,7 @@ fn a_move_that_is_interrupted_too_often_fails_and_the_service_returns() {
 }
 
 #[test]
-fn only_a_newer_copy_takes_the_volume() {
+fn only_a_newer_copy_is_adopted() {
     let mut cluster = Cluster::with_database();
     let mut backup = cluster.machine.state.clone();
     cluster.start_move().unwrap();
@@ -339,7 +339,7 @@ fn only_a_newer_copy_takes_the_volume() {
 }
 
 #[test]
-fn no_sequence_of_events_gives_a_volume_two_writers_or_one_on_another_host() {
+fn volume_never_has_two_writers_or_a_writer_on_another_host() {
     for seed in 0..40 {
         let (mut cluster, mut dice) = (Cluster::with_database(), Dice::new(seed));
         for _ in 0..80 {
@@ -375,7 +375,7 @@ fn no_sequence_of_events_gives_a_volume_two_writers_or_one_on_another_host() {
 }
 
 #[test]
-fn the_only_task_is_replaced_after_it_has_exited_or_its_lease_has_expired() {
+fn at_most_one_task_is_replaced_only_after_exit_or_lease_expiry() {
     let mut cluster = Cluster::new();
     cluster.create("cron", &[], json!({"deploymentConfiguration": {"atMostOne": true}})).unwrap();
     cluster.run();

@@ -50,7 +50,7 @@ fn told(algorithm: Algorithm) -> wire::TargetGroup {
 }
 
 #[test]
-fn the_healthy_ones_take_turns_and_where_too_few_are_all_do() {
+fn round_robin_uses_healthy_targets_or_fails_open() {
     let robin = told(Algorithm::RoundRobin);
     assert_eq!(drawn(&robin, &[1, 3], 10), BTreeMap::from([(1, 5), (3, 5)]));
     assert_eq!(drawn(&robin, &[], 9), BTreeMap::from([(1, 3), (2, 3), (3, 3)]));
@@ -61,7 +61,7 @@ fn the_healthy_ones_take_turns_and_where_too_few_are_all_do() {
 }
 
 #[test]
-fn who_has_the_fewest_requests_gets_the_next() {
+fn least_outstanding_requests_avoids_the_busy_target() {
     let least = told(Algorithm::LeastOutstandingRequests);
     assert_eq!(drawn(&least, &[1, 2, 3], 10), BTreeMap::from([(2, 5), (3, 5)]));
 }
@@ -76,7 +76,7 @@ fn two_choices_avoid_the_busy_target_of_a_large_group() {
 }
 
 #[test]
-fn who_is_near_comes_first_until_it_has_too_much() {
+fn same_zone_targets_are_preferred_until_overloaded() {
     let zones = [(1, "a"), (2, "b"), (3, "a")].map(|(port, zone)| (format!("127.0.0.1:{port}"), zone.into()));
     let group =
         group(&wire::TargetGroup { zones: zones.into(), ..told(Algorithm::LeastOutstandingRequests) }, 3, 0);
@@ -100,7 +100,7 @@ fn who_is_near_comes_first_until_it_has_too_much() {
 }
 
 #[test]
-fn by_chance_everybody_gets_about_as_much() {
+fn random_spreads_requests_about_evenly() {
     let counts = drawn(&told(Algorithm::Random), &[1, 2, 3], 3_000);
     assert!(counts.len() == 3 && counts.values().all(|count| (850..1_150).contains(count)), "{counts:?}");
 }

@@ -54,7 +54,7 @@ fn used(traffic: &Traffic, arn: &str) -> Vec<u16> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_rebuilds_only_what_it_changes() {
+async fn an_update_rebuilds_only_the_changed_entries() {
     let (mut replica, traffic) =
         proxy(vec![group(1, &[1], true), group(2, &[2], true), listener(101), listener(102)]);
     let before = traffic.routes();
@@ -101,7 +101,7 @@ async fn a_proxy_reports_changes_and_nothing_while_it_is_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_others_check_is_ejected_when_it_accepts_no_connections() {
+async fn a_target_checked_elsewhere_is_ejected_after_failed_connections() {
     let (_, traffic) = proxy(vec![group(1, &[1, 2], true)]);
     (0..5).for_each(|_| traffic.routes().groups["1"].targets()[0].note_connection(false));
     assert_eq!(used(&traffic, "1"), [2]);
@@ -128,7 +128,7 @@ async fn without_a_controller_a_proxy_checks_the_groups_that_get_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_cannot_be_read_is_reported_and_keeps_its_value() {
+async fn an_undecodable_entry_is_reported_and_keeps_its_old_value() {
     let (mut replica, traffic) = proxy(vec![group(1, &[1], true), group(2, &[2], true)]);
     let broken = wire::Entry { body: vec![0xff], ..group(1, &[1], true) };
     let digests = replica.digests();
@@ -179,7 +179,7 @@ async fn the_cache_grows_by_each_update_and_survives_damage_at_any_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handover_keeps_the_targets_that_the_backup_does_not_know() {
+async fn a_handover_retains_targets_that_are_missing_from_the_backup() {
     let (mut replica, traffic) = proxy(vec![group(1, &[1, 2], true)]);
     let (restored, stopping) = (vec!["10.0.0.1:3".to_owned()], vec!["10.0.0.1:2".to_owned()]);
     let handover = Some(wire::Handover { restored, stopping });

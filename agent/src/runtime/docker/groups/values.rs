@@ -102,7 +102,7 @@ mod tests {
     const LIMITS: TaskLimits = TaskLimits { memory_mib: Some(64), cpu_units: Some(100), cpu_shares: 1_024 };
 
     #[test]
-    fn limits_reach_the_kernel_in_its_units() {
+    fn limits_are_converted_to_kernel_units() {
         let told = |version| {
             let files = files((version, Weights::Straight), LIMITS).into_iter();
             files.map(|(tree, file, content)| format!("{tree}/{file}={content}")).collect::<Vec<_>>()
@@ -117,7 +117,7 @@ mod tests {
 
     /// Source: the tests of runc's own conversion.
     #[test]
-    fn a_task_weighs_what_a_container_of_the_same_engine_does() {
+    fn cpu_weights_match_the_formula_of_the_runc_version() {
         let straight = [2, 1_024, 262_144].map(|shares| Weights::Straight.of(shares));
         let curved = [2, 1_024, 262_144].map(|shares| Weights::Curved.of(shares));
         assert_eq!((straight, curved), ([1, 39, 10_000], [1, 100, 10_000]));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_gives_a_task_no_less_than_one_container_may_use() {
+    fn the_systemd_cpu_quota_is_rounded_up() {
         assert_eq!(
             properties((Version::Two, Weights::Straight), LIMITS),
             ["MemoryMax=64M", "CPUQuota=9.8%", "CPUWeight=39"]

@@ -24,14 +24,14 @@ fn hosts(promise: &Promise) -> Vec<String> {
 }
 
 #[test]
-fn a_range_has_no_port_that_somebody_has_or_will_have() {
+fn a_range_avoids_used_and_reserved_ports() {
     let ranges = Arc::default();
     let chosen = choose(&ranges, &launch("a", &["8000-8004"]), &[40_002], &[40_008]).unwrap();
     assert_eq!(hosts(&chosen), ["40003-40007"]);
 }
 
 #[test]
-fn what_is_promised_to_one_container_is_not_given_to_another() {
+fn a_reserved_range_is_not_given_to_another_container() {
     let ranges = Arc::default();
     let first = choose(&ranges, &launch("a", &["8000-8004", "9000-9001"]), &[], &[]).unwrap();
     assert_eq!(hosts(&first), ["40000-40004", "40005-40006"]);
@@ -45,21 +45,21 @@ fn what_is_promised_to_one_container_is_not_given_to_another() {
 }
 
 #[test]
-fn a_container_that_is_not_made_holds_nothing() {
+fn dropping_a_reservation_releases_its_ports() {
     let ranges = Arc::default();
     drop(choose(&ranges, &launch("a", &["8000-8019"]), &[], &[]).unwrap());
     assert!(choose(&ranges, &launch("b", &["8000-8019"]), &[], &[]).is_ok());
 }
 
 #[test]
-fn the_error_says_how_many_ports_were_looked_for_and_where() {
+fn the_error_names_the_port_count_and_the_dynamic_range() {
     let refused = choose(&Arc::default(), &launch("a", &["8000-8020"]), &[], &[]).err();
     let text = "21 contiguous host ports unavailable for protocol tcp, dynamic port range 40000-40019";
     assert_eq!(refused, Some(Error::Refused(text.into())));
 }
 
 #[test]
-fn a_port_on_which_somebody_listens_is_not_free() {
+fn a_port_with_a_listener_is_not_free() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     assert!(!is_free(false, listener.local_addr().unwrap().port()));
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -67,7 +67,7 @@ fn a_port_on_which_somebody_listens_is_not_free() {
 }
 
 #[test]
-fn a_label_tells_what_was_written_into_it() {
+fn ranges_round_trip_through_a_label() {
     let published = [
         Published {
             inside: PortRange::new(8000, 10).unwrap(),

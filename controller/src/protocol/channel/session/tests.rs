@@ -37,7 +37,7 @@ async fn hear(frames: &mut (impl Stream<Item = Frame> + Unpin)) -> (Kind, u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_follows_the_end_of_the_handshake_but_what_the_command_prints() {
+async fn the_handshake_is_acknowledged_before_it_is_completed() {
     let (inputs, _requests) = mpsc::channel(1);
     let (client, typed) = mpsc::channel(4);
     let (line, frames) = Line::of_frames(ReceiverStream::new(typed));

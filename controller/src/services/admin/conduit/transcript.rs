@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_whole_however_they_come() {
+    fn lines_are_reassembled_from_chunks() {
         let (mut lines, mut texts) = (Lines::default(), Vec::new());
         for (is_error, chunk) in [(false, "a"), (true, "e\n"), (false, "b\r\nc\n\n"), (false, "d")] {
             lines.push(is_error, chunk.as_bytes(), &mut texts);

@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_new_since_the_last_minute_counts_and_a_proxy_that_began_again_does_not_take_away() {
+    fn counters_yield_deltas_and_a_proxy_restart_is_not_negative() {
         let told = |requests, answers: [u64; 5], latencies: &[u64]| traffic::TargetGroupReport {
             requests,
             answers: answers.to_vec(),

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_upstream_blocks_nobody_and_its_agent_gets_heartbeats() {
+    async fn a_slow_upstream_blocks_no_other_download_and_sends_heartbeats() {
         let (slots, begun) = (Arc::new(Semaphore::new(1)), tokio::time::Instant::now());
         let slow = download(IMAGE_CHUNK_BYTES, 10 * IMAGE_HEARTBEAT, &slots);
         assert_eq!(total(download(IMAGE_CHUNK_BYTES, Duration::ZERO, &slots)).await, IMAGE_CHUNK_BYTES);

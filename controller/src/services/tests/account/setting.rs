@@ -41,7 +41,7 @@ async fn effective(controller: &Controller) -> String {
 
 cases!(
     "ecs",
-    (PutAccountSetting, Answered, what_a_principal_set_counts_for_it, async |controller| {
+    (PutAccountSetting, Answered, a_principals_setting_is_its_effective_setting, async |controller| {
         assert_eq!(effective(&controller).await, "disabled");
         let made = client(&controller).put_account_setting(put("enhanced")).await.unwrap().into_inner();
         let setting = made.setting.unwrap();
@@ -49,7 +49,7 @@ cases!(
         assert_eq!(setting.r#type(), pb::SettingType::User);
         assert_eq!(effective(&controller).await, "enhanced");
     }),
-    (PutAccountSetting, Refused, a_setting_takes_what_it_takes, async |controller| {
+    (PutAccountSetting, Refused, rejects_an_invalid_value_or_a_foreign_principal, async |controller| {
         let (name, text) = refusal(client(&controller).put_account_setting(put("maybe")).await);
         assert_eq!(name, "InvalidParameterException");
         assert_eq!(
@@ -63,13 +63,18 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (PutAccountSettingDefault, Answered, the_default_counts_for_who_set_nothing, async |controller| {
-        client(&controller).put_account_setting_default(put_default("enabled")).await.unwrap();
-        assert_eq!(effective(&controller).await, "enabled");
-        client(&controller).put_account_setting(put("enhanced")).await.unwrap();
-        assert_eq!(effective(&controller).await, "enhanced");
-    }),
-    (PutAccountSettingDefault, Refused, what_aws_manages_cannot_be_set, async |controller| {
+    (
+        PutAccountSettingDefault,
+        Answered,
+        the_default_applies_until_the_principal_overrides_it,
+        async |controller| {
+            client(&controller).put_account_setting_default(put_default("enabled")).await.unwrap();
+            assert_eq!(effective(&controller).await, "enabled");
+            client(&controller).put_account_setting(put("enhanced")).await.unwrap();
+            assert_eq!(effective(&controller).await, "enhanced");
+        }
+    ),
+    (PutAccountSettingDefault, Refused, aws_managed_settings_cannot_be_set, async |controller| {
         let request = pb::PutAccountSettingDefaultRequest {
             name: Some(pb::SettingName::GuardDutyActivate.into()),
             value: Some("enabled".into()),
@@ -77,7 +82,7 @@ cases!(
         let answer = client(&controller).put_account_setting_default(request).await;
         assert_eq!(exception(answer), "InvalidParameterException");
     }),
-    (ListAccountSettings, Answered, only_what_was_set_is_listed_unless_effective, async |controller| {
+    (ListAccountSettings, Answered, defaults_are_listed_only_as_effective_settings, async |controller| {
         let list = pb::ListAccountSettingsRequest::default();
         let listed = client(&controller).list_account_settings(list.clone()).await.unwrap().into_inner();
         assert_eq!(listed.settings, vec![]);
@@ -98,7 +103,7 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (DeleteAccountSetting, Answered, the_default_counts_again, async |controller| {
+    (DeleteAccountSetting, Answered, deleting_a_setting_restores_the_default, async |controller| {
         client(&controller).put_account_setting_default(put_default("enabled")).await.unwrap();
         client(&controller).put_account_setting(put("enhanced")).await.unwrap();
         let request = pb::DeleteAccountSettingRequest {

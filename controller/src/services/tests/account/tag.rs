@@ -36,7 +36,7 @@ cases!(
         let expected = vec![tag("a", "1"), tag("b", "3"), tag("c", "4")];
         assert_eq!(tags_of(&controller, CLUSTER).await, expected);
     }),
-    (TagResource, Refused, tags_have_a_limit_and_a_resource, async |controller| {
+    (TagResource, Refused, rejects_too_many_tags_and_invalid_arns, async |controller| {
         let many = |from: usize| (from..from + 30).map(|number| tag(&number.to_string(), "")).collect();
         put(&controller, CLUSTER, many(0)).await;
         let request = pb::TagResourceRequest { resource_arn: Some(CLUSTER.into()), tags: many(30) };
@@ -56,7 +56,7 @@ cases!(
             assert_eq!(exception(client(&controller).tag_resource(request).await), expected, "{arn}");
         }
     }),
-    (UntagResource, Answered, a_key_that_is_not_there_is_no_mistake, async |controller| {
+    (UntagResource, Answered, untagging_ignores_missing_keys, async |controller| {
         let definition = controller.define(small_definition("web")).await;
         let instance = controller.join("a").await;
         let task = controller.run("web").await.task_arn.expect("the task has an ARN");
@@ -74,7 +74,7 @@ cases!(
         let request = pb::UntagResourceRequest { resource_arn: Some(CLUSTER.into()), tag_keys: vec![] };
         assert_eq!(exception(client(&controller).untag_resource(request).await), "InvalidParameterException");
     }),
-    (ListTagsForResource, Answered, what_has_no_tags_has_none, async |controller| {
+    (ListTagsForResource, Answered, an_untagged_resource_has_an_empty_tag_list, async |controller| {
         assert_eq!(tags_of(&controller, CLUSTER).await, vec![]);
     }),
     (ListTagsForResource, Refused, a_family_has_no_tags, async |controller| {

@@ -50,7 +50,7 @@ fn make(controller: &Controller, name: &str) {
 
 cases!(
     "admin",
-    (WatchEvents, Answered, what_was_is_told_and_the_stream_ends, async |controller| {
+    (WatchEvents, Answered, without_follow_the_stream_ends_after_the_history, async |controller| {
         controller.define(small_definition("small")).await;
         controller.join("a").await;
         controller.run("small").await;
@@ -61,7 +61,7 @@ cases!(
         assert_eq!(kinds, ["cluster", "container-instance", "task", "service"]);
         assert_eq!((events[3].service.as_str(), events[3].cluster.as_str()), ("web", "default"));
     }),
-    (WatchEvents, Answered, what_comes_follows_what_was_without_gap_or_repetition, async |controller| {
+    (WatchEvents, Answered, new_events_follow_the_history_without_gaps_or_duplicates, async |controller| {
         let mut stream = controller.admin().watch_events(watch()).await.unwrap().into_inner();
         assert_eq!(next(&mut stream).await.resource_id, "default");
         for number in 0..2_000 {
@@ -88,7 +88,7 @@ cases!(
         let young = pb::WatchEventsRequest { since_seconds: Some(50), ..history() };
         assert_eq!(ids(all(&controller, young).await), ["other"]);
     }),
-    (WatchEvents, Answered, a_client_that_is_too_slow_is_told_so, async |controller| {
+    (WatchEvents, Answered, a_lagging_client_gets_a_data_loss_error, async |controller| {
         let mut stream = controller.admin().watch_events(watch()).await.unwrap().into_inner();
         next(&mut stream).await;
         // Overflow the event history without yielding to the server, so that the watch's position is evicted.

@@ -38,7 +38,7 @@ fn delete(id: &str) -> pb::DeleteAccessKeyRequest {
 
 cases!(
     "admin",
-    (CreateAccessKey, Answered, a_new_key_opens_at_once_and_its_secret_is_nowhere, async |controller| {
+    (CreateAccessKey, Answered, a_new_key_works_at_once_and_its_secret_is_sealed, async |controller| {
         let key = make(&controller).await;
         assert_eq!(opens(&controller, &key).await, Ok(()));
         let state = format!("{:?}", controller.view());
@@ -63,7 +63,7 @@ cases!(
         assert!(keys.iter().any(|listed| listed.access_key_id == key.access_key_id));
         assert!(keys.iter().any(|listed| listed.role == "agent"));
     }),
-    (UpdateAccessKey, Answered, a_disabled_key_opens_nothing_until_it_is_enabled_again, async |controller| {
+    (UpdateAccessKey, Answered, a_disabled_key_is_rejected_until_it_is_enabled, async |controller| {
         let key = make(&controller).await;
         let mut client = controller.admin();
         client.update_access_key(update(&key.access_key_id, false)).await.unwrap();
@@ -71,7 +71,7 @@ cases!(
         client.update_access_key(update(&key.access_key_id, true)).await.unwrap();
         assert_eq!(opens(&controller, &key).await, Ok(()));
     }),
-    (UpdateAccessKey, Refused, nobody_can_lock_everybody_out, async |controller| {
+    (UpdateAccessKey, Refused, the_last_admin_key_and_the_agent_key_cannot_be_disabled, async |controller| {
         let admin = &controller.identity.admin_key.access_key_id;
         let (name, text) = refusal(controller.admin().update_access_key(update(admin, false)).await);
         assert_eq!(name, "InvalidParameterException");
@@ -82,13 +82,13 @@ cases!(
             "InvalidParameterException"
         );
     }),
-    (DeleteAccessKey, Answered, a_deleted_key_is_not_known_any_more, async |controller| {
+    (DeleteAccessKey, Answered, a_deleted_key_is_rejected, async |controller| {
         let key = make(&controller).await;
         assert_eq!(opens(&controller, &key).await, Ok(()));
         controller.admin().delete_access_key(delete(&key.access_key_id)).await.unwrap();
         assert_eq!(opens(&controller, &key).await, Err("UnrecognizedClientException".into()));
     }),
-    (DeleteAccessKey, Refused, a_key_that_is_not_there_cannot_be_deleted, async |controller| {
+    (DeleteAccessKey, Refused, deleting_an_unknown_key_is_an_error, async |controller| {
         let answer = controller.admin().delete_access_key(delete("BKUNOBODY")).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
     }),

@@ -54,7 +54,7 @@ fn asked(names: &[&str]) -> pb::DescribeNamesRequest {
 
 cases!(
     "admin",
-    (DescribeNames, Answered, names_are_told_with_who_answers, async |controller| {
+    (DescribeNames, Answered, names_are_described_with_their_instances, async |controller| {
         make(&controller).await;
         for names in [&[][..], &["API.prod."]] {
             let found = controller.admin().describe_names(asked(names)).await.unwrap().into_inner();
@@ -68,7 +68,7 @@ cases!(
         let found = controller.admin().describe_names(request).await.unwrap().into_inner();
         assert_eq!(found.names, [], "it is no task of this service");
     }),
-    (DescribeNames, Refused, a_name_that_is_not_there_is_not_described, async |controller| {
+    (DescribeNames, Refused, describing_an_unknown_name_is_an_error, async |controller| {
         let answer = controller.admin().describe_names(asked(&["gone.prod"])).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
     }),

@@ -50,7 +50,7 @@ cases!(
             ("ResourceExistsException", "The security group 'web' already exists.")
         );
     }),
-    (ChangeSecurityGroup, Answered, rules_come_and_go, async |controller| {
+    (ChangeSecurityGroup, Answered, rules_are_authorised_and_revoked, async |controller| {
         make(&controller, "web").await;
         let mut client = controller.admin();
         let changed = client.change_security_group(authorize("web", tcp(80, "10.0.0.0/8"))).await.unwrap();
@@ -61,7 +61,7 @@ cases!(
         let changed = client.change_security_group(request).await.unwrap().into_inner();
         assert!(changed.security_group.unwrap().ingress.is_empty());
     }),
-    (ChangeSecurityGroup, Refused, a_rule_has_to_make_sense, async |controller| {
+    (ChangeSecurityGroup, Refused, invalid_rules_are_rejected, async |controller| {
         make(&controller, "web").await;
         let named = SecurityGroupRule { cidr: String::new(), group_id: "gone".into(), ..tcp(80, "") };
         let rows = [
@@ -86,18 +86,18 @@ cases!(
         let all = controller.admin().describe_security_groups(all).await.unwrap().into_inner();
         assert_eq!(all.security_groups.len(), 2);
     }),
-    (DescribeSecurityGroups, Refused, a_group_that_is_not_there_is_not_described, async |controller| {
+    (DescribeSecurityGroups, Refused, describing_an_unknown_group_is_an_error, async |controller| {
         let request = pb::DescribeSecurityGroupsRequest { groups: vec!["gone".into()] };
         let answer = controller.admin().describe_security_groups(request).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
     }),
-    (DeleteSecurityGroup, Answered, a_group_that_nobody_names_goes, async |controller| {
+    (DeleteSecurityGroup, Answered, an_unreferenced_group_is_deleted, async |controller| {
         make(&controller, "web").await;
         let request = pb::DeleteSecurityGroupRequest { group: "web".into() };
         controller.admin().delete_security_group(request).await.unwrap();
         assert_eq!(controller.view().security_groups().count(), 0);
     }),
-    (DeleteSecurityGroup, Refused, a_group_that_a_rule_names_stays, async |controller| {
+    (DeleteSecurityGroup, Refused, a_referenced_group_cannot_be_deleted, async |controller| {
         let web = make(&controller, "web").await;
         make(&controller, "db").await;
         let of_web = SecurityGroupRule { cidr: String::new(), group_id: "web".into(), ..tcp(5432, "") };

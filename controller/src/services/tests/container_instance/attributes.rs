@@ -34,7 +34,7 @@ async fn listed(controller: &Controller, request: pb::ListAttributesRequest) -> 
 
 cases!(
     "ecs",
-    (PutAttributes, Answered, what_operators_put_wins_over_what_agents_say, async |controller| {
+    (PutAttributes, Answered, put_attributes_override_the_agents_attributes, async |controller| {
         let id = controller.join("a").await.to_string();
         let attributes = vec![on(&id, "stack", "prod"), on(&id, "ecs.availability-zone", "b")];
         let answer = controller.instances().put_attributes(put(attributes.clone())).await;
@@ -56,7 +56,7 @@ cases!(
         let value = |name: &str| attributes.iter().find(|one| one.name() == name).map(pb::Attribute::value);
         assert_eq!((value("stack"), value("ecs.availability-zone")), (Some("prod"), Some(shown)));
     }),
-    (PutAttributes, Refused, a_target_must_be_there_and_has_ten_attributes_at_most, async |controller| {
+    (PutAttributes, Refused, rejects_unknown_targets_and_more_than_ten_attributes, async |controller| {
         let mut client = controller.instances();
         let answer = client.put_attributes(put(vec![on(&format!("{:032x}", 9), "stack", "prod")])).await;
         assert_eq!(exception(answer), "TargetNotFoundException");
@@ -102,7 +102,7 @@ cases!(
         assert_eq!((answer.attributes[0].name(), answer.attributes[0].value()), ("stack", "prod"));
         assert_eq!(listed(&controller, list(Some("stack"))).await, []);
     }),
-    (DeleteAttributes, Refused, the_target_must_be_there, async |controller| {
+    (DeleteAttributes, Refused, deleting_attributes_rejects_an_unknown_target, async |controller| {
         let attributes = vec![on(&format!("{:032x}", 9), "stack", "prod")];
         let request = pb::DeleteAttributesRequest { attributes, ..Default::default() };
         assert_eq!(

@@ -20,7 +20,7 @@ async fn list(controller: &Controller, request: pb::ListTasksRequest) -> Vec<Str
 
 cases!(
     "ecs",
-    (ListTasks, Answered, tasks_are_found_by_what_they_are_of, async |controller| {
+    (ListTasks, Answered, tasks_are_found_by_each_filter, async |controller| {
         controller.define(small_definition("small")).await;
         controller.define(small_definition("other")).await;
         let (a, b) = (controller.join("a").await, controller.join("b").await);
@@ -98,7 +98,7 @@ cases!(
         assert_eq!(ids, list(&controller, pb::ListTasksRequest::default()).await);
         assert_eq!(ids.len(), 7);
     }),
-    (ListTasks, Refused, who_started_a_task_is_a_filter_of_its_own, async |controller| {
+    (ListTasks, Refused, rejects_invalid_filters, async |controller| {
         let some = |text: &str| Some(text.to_owned());
         let both = pb::ListTasksRequest { started_by: some("me"), family: some("web"), ..Default::default() };
         assert_eq!(exception(controller.tasks().list_tasks(both).await), "InvalidParameterException");

@@ -11,7 +11,7 @@ fn whole(voters: u32) -> Mark {
 }
 
 #[test]
-fn as_many_are_asked_as_could_miss_it_and_one_more() {
+fn a_read_needs_one_more_disk_than_can_miss_a_write() {
     let new = Mark::default();
     let rows: [(&[Mark], usize, usize, bool); 8] = [
         (&[whole(3), whole(3)], 3, 1, true),
@@ -145,7 +145,7 @@ impl Simulation {
 }
 
 #[test]
-fn whatever_controllers_come_and_go_those_who_are_enough_have_everything() {
+fn a_complete_read_has_every_event_despite_membership_changes() {
     for seed in 0..400 {
         let mut simulation = Simulation::new(seed, false);
         for step in 0..120 {
@@ -156,7 +156,7 @@ fn whatever_controllers_come_and_go_those_who_are_enough_have_everything() {
 }
 
 #[test]
-fn a_read_that_counts_everybody_is_found_out() {
+fn the_simulation_catches_a_read_that_counts_incomplete_disks() {
     let is_found = |seed| {
         let mut simulation = Simulation::new(seed, true);
         (0..120).any(|_| {

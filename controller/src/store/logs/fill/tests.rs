@@ -59,7 +59,7 @@ async fn opened(dir: &tempfile::TempDir, mark: Option<Mark>) -> Running {
 }
 
 #[tokio::test]
-async fn the_first_controller_has_everything_and_a_new_one_has_nothing() {
+async fn the_first_controller_is_complete_and_a_removed_one_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let first = opened(&dir, None).await;
     assert!(!first.disk.mark().is_whole);
@@ -76,7 +76,7 @@ async fn the_first_controller_has_everything_and_a_new_one_has_nothing() {
 }
 
 #[tokio::test]
-async fn one_who_replaces_another_has_what_only_one_of_the_others_has() {
+async fn a_replacement_copies_events_that_only_one_peer_has() {
     let dirs: [_; 3] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
     let one = opened(&dirs[0], Some(whole(3))).await;
     let other = opened(&dirs[1], Some(whole(3))).await;
@@ -109,7 +109,7 @@ async fn one_who_replaces_another_has_what_only_one_of_the_others_has() {
 }
 
 #[tokio::test]
-async fn what_is_written_for_the_controllers_of_before_is_refused_once_it_was_copied() {
+async fn a_copied_disk_rejects_writes_for_an_older_membership() {
     let dirs: [_; 2] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
     let old = opened(&dirs[0], Some(whole(1))).await;
     let new = opened(&dirs[1], None).await;
@@ -129,7 +129,7 @@ async fn what_is_written_for_the_controllers_of_before_is_refused_once_it_was_co
 }
 
 #[tokio::test]
-async fn a_copy_that_was_cut_off_goes_on_where_it_was_and_stays_within_its_pages() {
+async fn an_interrupted_copy_resumes_and_respects_the_page_size() {
     const EVENTS: usize = 400;
     let dirs: [_; 2] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
     let old = opened(&dirs[0], Some(whole(1))).await;
@@ -172,7 +172,7 @@ async fn a_copy_that_was_cut_off_goes_on_where_it_was_and_stays_within_its_pages
 }
 
 #[tokio::test]
-async fn when_voters_go_those_who_stay_copy_from_each_other() {
+async fn remaining_voters_copy_from_each_other_when_a_voter_leaves() {
     let dirs: [_; 2] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
     let one = opened(&dirs[0], Some(whole(3))).await;
     let other = opened(&dirs[1], Some(whole(3))).await;

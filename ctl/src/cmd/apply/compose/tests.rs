@@ -24,7 +24,7 @@ fn mounts(manifest: &Manifest, index: usize) -> Vec<(&str, Option<&str>)> {
 }
 
 #[test]
-fn a_service_has_its_names_on_each_of_its_networks() {
+fn a_service_has_its_aliases_on_each_of_its_networks() {
     let manifest = mapped(
         "
 services:
@@ -42,7 +42,7 @@ networks: {back: {internal: true}, front: {name: edge, external: true}}",
 }
 
 #[test]
-fn only_ports_are_published() {
+fn ports_are_published_but_expose_is_not() {
     let manifest = mapped(
         "services: {a: {image: a, expose: [9], ports: ['53:53', '53:53/udp', '127.0.0.1:81-82:91-92']}}",
     );
@@ -82,7 +82,7 @@ volumes: {data: , nas: {driver_opts: {type: nfs, o: addr=nas, device: ':/x'}}}")
 }
 
 #[test]
-fn a_volume_of_an_earlier_release_keeps_its_docker_name_even_after_it_was_unmounted() {
+fn a_legacy_volume_keeps_its_docker_name_even_after_an_unmount() {
     let old = ecs::Volume {
         name: Some("data".to_owned()),
         docker_volume_configuration: Some(Default::default()),
@@ -183,7 +183,7 @@ secrets: {key: {file: '/a,b'}, token: {content: hidden}}",
 }
 
 #[test]
-fn a_service_with_image_and_build_is_built_unless_told_otherwise() {
+fn a_service_with_image_and_build_is_built_by_default() {
     let yaml = "
 services:
   web: {image: app, build: ., pull_policy: build}

@@ -268,7 +268,7 @@ fn recurring(recurrence: &str, desired: i32) -> pb::PutScheduledUpdateGroupActio
 }
 
 #[test]
-fn target_tracking_takes_one_step_however_slowly_machines_start() {
+fn target_tracking_scales_out_once_however_slowly_machines_start() {
     let mut fleet = Fleet::new(2);
     fleet.put_policy(predefined("ASGAverageCPUUtilization")).unwrap();
     fleet.load = 190.0;
@@ -361,7 +361,7 @@ fn scheduled_actions_follow_their_time_zone_and_catch_up_in_order() {
 }
 
 #[test]
-fn an_action_without_a_recurrence_runs_once_and_moves_the_other_bound() {
+fn a_one_off_action_runs_once_and_adjusts_the_other_size_limit() {
     let mut fleet = Fleet::new(1);
     let start_time = Some(fleet.log.now.plus(Duration::from_secs(10)).to_message());
     fleet
@@ -376,7 +376,7 @@ fn an_action_without_a_recurrence_runs_once_and_moves_the_other_bound() {
 }
 
 #[test]
-fn what_could_never_work_is_rejected() {
+fn invalid_policies_and_actions_are_rejected() {
     let mut fleet = Fleet::new(0);
     let policies = [
         (predefined("ASGAverageNetworkIn"), "PredefinedMetricType"),

@@ -52,7 +52,7 @@ fn the_third_failed_launch_causes_a_backoff_with_its_reason() {
 }
 
 #[test]
-fn a_quota_leaves_nothing_behind_and_the_group_still_shrinks() {
+fn a_quota_error_leaks_no_machines_and_the_group_still_shrinks() {
     let mut world = World::new();
     world.serve("web", 2, (1000, 100));
     world.pass(600);
@@ -82,7 +82,7 @@ fn an_invalid_template_is_not_tried_again_until_the_group_changes() {
 }
 
 #[test]
-fn a_sold_out_shape_is_tried_in_another_zone_and_then_another_shape_is() {
+fn a_sold_out_shape_falls_back_to_another_zone_then_another_shape() {
     let mut world = World::new();
     world.offer(vec![shape("small", 1000, 1000, 1.0), shape("large", 2000, 2000, 2.0)]);
     world.create_error = Some(ErrorCode::Capacity);
@@ -151,7 +151,7 @@ fn a_lost_host_is_replaced_unless_most_are_lost() {
 }
 
 #[test]
-fn a_list_that_omits_most_machines_is_not_believed() {
+fn a_list_that_omits_most_machines_is_ignored() {
     let mut world = World::fixed(3);
     world.pass(60);
     let (driver, stranger) = (driver(&world), [("i-0stranger".to_owned(), Seen::Alive)].into());
@@ -161,7 +161,7 @@ fn a_list_that_omits_most_machines_is_not_believed() {
 }
 
 #[test]
-fn a_machine_is_gone_only_if_its_driver_and_its_agent_agree() {
+fn a_machine_counts_as_deleted_only_if_its_agent_is_also_lost() {
     let mut world = World::fixed(3);
     world.pass(60);
     let (machine, now, driver) = (world.machines().remove(0), world.cluster.now, driver(&world));
@@ -180,7 +180,7 @@ fn a_machine_is_gone_only_if_its_driver_and_its_agent_agree() {
 }
 
 #[test]
-fn an_orphan_is_reported_at_once_and_deleted_late_but_never_after_a_restore() {
+fn orphans_are_reported_and_later_deleted_except_after_a_restore() {
     let mut world = World::fixed(1);
     world.exist.insert("i-0stranger".to_owned());
     let (mut driver, now) = (driver(&world), world.cluster.now);

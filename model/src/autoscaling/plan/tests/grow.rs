@@ -51,7 +51,7 @@ fn the_target_capacity_keeps_spare_machines_and_steps_are_bounded() {
 }
 
 #[test]
-fn it_chooses_the_fewest_machines_and_then_the_cheapest() {
+fn scale_out_chooses_the_fewest_machines_and_then_the_cheapest() {
     let mut world = World::new();
     let (small, dear) = (shape("small", 1000, 1000, 1.0), shape("dear", 1000, 1000, 2.0));
     world.offer(vec![dear, shape("large", 4000, 4000, 4.0), small]);
@@ -74,7 +74,7 @@ fn placement_constraints_decide_how_many_machines_start_and_where() {
 }
 
 #[test]
-fn a_task_that_fits_on_no_machine_starts_none_and_is_named() {
+fn a_task_that_fits_no_shape_launches_nothing_and_is_reported() {
     let mut world = World::new();
     world.serve("huge", 1, (100, 2000));
     world.serve("web", 1, (100, 100));
@@ -84,7 +84,7 @@ fn a_task_that_fits_on_no_machine_starts_none_and_is_named() {
 }
 
 #[test]
-fn a_shape_that_offers_less_than_its_driver_said_is_tried_only_once() {
+fn a_shape_smaller_than_its_driver_reported_is_tried_only_once() {
     let mut world = World::new();
     world.reserved_mib = 100;
     world.serve("web", 1, (100, 950));
@@ -94,7 +94,7 @@ fn a_shape_that_offers_less_than_its_driver_said_is_tried_only_once() {
 }
 
 #[test]
-fn the_maximum_size_and_a_suspended_launch_hold() {
+fn the_maximum_size_and_suspended_launches_are_respected() {
     let mut world = World::new();
     world.change(|group| group.suspended = ["Launch".to_owned()].into());
     world.serve("web", 12, (1000, 100));
@@ -125,7 +125,7 @@ fn mixed_tasks_are_planned_within_a_tenth_of_the_lower_bound() {
 }
 
 #[test]
-fn a_task_that_waits_for_the_room_of_a_stopping_one_starts_no_machine() {
+fn a_task_that_fits_once_another_stops_launches_no_machine() {
     let mut world = World::new();
     world.serve("old", 1, (1000, 100));
     world.pass(20);

@@ -63,7 +63,7 @@ fn outcome(world: &World) -> Option<Outcome> {
 }
 
 #[test]
-fn empty_machines_go_after_the_idle_time_down_to_the_minimum() {
+fn empty_machines_are_removed_after_the_idle_time_down_to_the_minimum() {
     let mut world = World::new();
     world.serve("web", 4, (1000, 100));
     world.change(|group| group.min = 1);
@@ -94,7 +94,7 @@ fn consolidation_starts_replacements_first_and_removes_one_machine_at_a_time() {
 }
 
 #[test]
-fn no_second_scale_in_starts_while_one_is_open() {
+fn no_second_scale_in_starts_while_one_is_in_progress() {
     let mut world = sparse();
     world.cluster.now = world.cluster.now.plus(Duration::from_secs(600));
     // The agents and the driver are not simulated here, so the first drain never finishes.
@@ -139,7 +139,7 @@ fn managed_protection_ends_with_the_last_task() {
 }
 
 #[test]
-fn a_volume_or_a_protected_task_keeps_its_machine() {
+fn a_volume_or_a_protected_task_prevents_machine_removal() {
     let mut world = sparse();
     let machines = world.machines();
     give_volume(&mut world, &machines[0]);

@@ -168,7 +168,7 @@ fn instance_types_and_images_map_to_those_of_the_driver() {
 }
 
 #[test]
-fn a_version_inherits_and_a_client_token_creates_once() {
+fn versions_inherit_data_and_client_tokens_are_idempotent() {
     let mut world = World::new();
     let script = "echo ECS_CLUSTER=prod >> f; echo 'ECS_INSTANCE_ATTRIBUTES={\"disk\":\"ssd\"}' >> f";
     let first =
@@ -199,7 +199,7 @@ fn a_version_inherits_and_a_client_token_creates_once() {
 }
 
 #[test]
-fn nothing_takes_a_template_from_under_its_group() {
+fn a_template_in_use_by_a_group_cannot_be_deleted_or_broken() {
     let mut world = World::new();
     let id = put(&mut world, "web", "", of_type("small")).unwrap();
     assert_eq!(add(&mut world, None, "", of_type("big")), Ok(2));
@@ -246,7 +246,7 @@ fn bad_contents_are_rejected_without_quoting_secrets() {
 }
 
 #[test]
-fn an_empty_fleet_has_zones_and_a_group_does_not_end_them() {
+fn an_empty_fleet_has_default_zones_even_after_a_group_is_created() {
     let mut world = World::new();
     let names = |world: &World, drivers: &Drivers| {
         let subnets = Catalog::new(&world.state, drivers, 0).all::<Subnet>();

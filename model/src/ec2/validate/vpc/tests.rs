@@ -62,7 +62,7 @@ fn host(world: &mut World, zone: &str) -> InstanceId {
 }
 
 #[test]
-fn three_subnets_work_with_any_number_of_zones_and_letters_never_shift() {
+fn three_subnets_work_with_any_number_of_zones_and_zone_letters_are_stable() {
     let mut world = World::new();
     let vpc = new_vpc(&mut world).id;
     let subnets = ['a', 'b', 'c'].map(|letter| new_subnet(&mut world, &vpc, letter));
@@ -89,7 +89,7 @@ fn three_subnets_work_with_any_number_of_zones_and_letters_never_shift() {
 }
 
 #[test]
-fn a_group_launches_in_the_zones_that_its_letters_name() {
+fn a_group_launches_in_the_zones_that_its_zone_letters_map_to() {
     let mut world = World::new();
     let region = world.state.scope().region.clone();
     let zones = |world: &World, offered: &[&str]| {
@@ -110,7 +110,7 @@ fn a_group_launches_in_the_zones_that_its_letters_name() {
 }
 
 #[test]
-fn a_subnet_has_a_way_out_while_its_default_route_is_active() {
+fn a_subnet_has_egress_while_its_default_route_is_active() {
     let mut world = World::new();
     let vpc = new_vpc(&mut world);
     let id = new_subnet(&mut world, &vpc.id, 'a');
@@ -135,7 +135,7 @@ fn a_subnet_has_a_way_out_while_its_default_route_is_active() {
 }
 
 #[test]
-fn of_two_requests_that_exclude_each_other_only_the_first_is_applied() {
+fn only_the_first_of_two_conflicting_requests_is_applied() {
     let mut world = World::new();
     let vpc = new_vpc(&mut world).id;
     let (request, other) = (subnet_request(&world, &vpc, 'a'), subnet_request(&world, &vpc, 'b'));
@@ -156,7 +156,7 @@ fn of_two_requests_that_exclude_each_other_only_the_first_is_applied() {
 }
 
 #[test]
-fn rule_ids_are_those_of_earlier_releases() {
+fn rule_ids_match_those_of_earlier_releases() {
     let group = SecurityGroup { id: "sg-1".to_owned(), ..SecurityGroup::default() };
     let rule = Rule::new(Protocol::Tcp, Some((80, 80)), Peer::Addresses("10.0.0.0/8".parse().unwrap()));
     assert_eq!(group.rule_id(Direction::Ingress, &rule), "sgr-0885c526e81bc04d2");

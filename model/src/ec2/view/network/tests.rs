@@ -85,7 +85,7 @@ fn tasks_get_distinct_addresses_until_the_subnet_is_full() {
 }
 
 #[test]
-fn a_block_that_others_use_gives_no_addresses_and_an_old_agent_gets_no_task() {
+fn conflicting_cidrs_give_no_addresses_and_old_agents_get_no_vpc_task() {
     let mut machine = machine();
     assert!(reason(start(&mut machine, 1, 1, "docker")).contains("overlaps 172.17.0.0/16"));
     assert!(reason(start(&mut machine, 2, 1, "public")).contains("not a private range"));
@@ -97,7 +97,7 @@ fn a_block_that_others_use_gives_no_addresses_and_an_old_agent_gets_no_task() {
 }
 
 #[test]
-fn a_host_hears_of_a_vpcs_tasks_only_while_it_runs_one() {
+fn a_host_is_sent_a_vpcs_tasks_only_while_it_runs_one() {
     let (mut machine, host) = (machine(), InstanceId::new(2));
     let mut told = Fleet::of(&machine.state, Addressing::DEFAULT);
     let mut known = told.whole(None, host).expect("the host has an address block");

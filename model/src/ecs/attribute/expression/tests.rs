@@ -41,7 +41,7 @@ fn host() -> Host {
 }
 
 #[test]
-fn holds_as_the_developer_guide_says() {
+fn expressions_evaluate_as_in_the_developer_guide() {
     let rows = [
         ("attribute:ecs.instance-type == t2.small", true),
         ("attribute:ecs.instance-type equals 't2.small'", true),
@@ -104,7 +104,7 @@ fn holds_as_the_developer_guide_says() {
 }
 
 #[test]
-fn says_where_and_what_was_expected() {
+fn parse_errors_give_the_position_and_the_expected_input() {
     let subjects = "expected attribute:NAME, task:group, agentConnected, agentVersion, ec2InstanceId, registeredAt or \
                     runningTasksCount, found";
     let rows = [
@@ -199,7 +199,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_reads_back_and_means_the_same(expression in expression()) {
+    fn a_formatted_expression_parses_back_and_evaluates_the_same(expression in expression()) {
         let text = expression.to_string();
         let read = Expression::parse(&text).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
         prop_assert_eq!(&read, &expression, "{}", text);
@@ -210,7 +210,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_is_given_is_read_or_refused(text in "[ a-z:=!<>~&|()'\\[\\],.*é]{0,60}") {
+    fn any_input_is_parsed_or_rejected_without_a_panic(text in "[ a-z:=!<>~&|()'\\[\\],.*é]{0,60}") {
         if let Err(error) = Expression::parse(&text) {
             prop_assert!(error.position <= text.chars().count() + 1);
         }

@@ -15,7 +15,7 @@ fn current(count: u32, counts: Counts) -> Counts {
 }
 
 #[test]
-fn rolls_as_ecs_describes_it() {
+fn rolling_deployments_start_and_stop_tasks_as_ecs_documents() {
     // Columns: the counts, tasks started now, starts blocked by the ceiling, healthy old tasks stopped.
     let rows = [
         // Minimum 100%, maximum 200%: all new tasks start at once, and the old tasks stay until the new ones are
@@ -60,7 +60,7 @@ fn rolls_as_ecs_describes_it() {
 }
 
 #[test]
-fn replaces_before_it_stops_where_the_ceiling_allows() {
+fn replacements_start_first_if_the_ceiling_allows() {
     let unhealthy = Counts { occupied: 4, unhealthy: 1, ..current(3, counts(4, 4, 8)) };
     assert_eq!(unhealthy.starts(), Starts { now: 1, blocked: 0 });
     assert_eq!(unhealthy.stops(unhealthy.starts(), 0), Stops::default());
@@ -75,7 +75,7 @@ fn replaces_before_it_stops_where_the_ceiling_allows() {
 }
 
 #[test]
-fn stops_before_it_replaces_where_the_ceiling_does_not_allow() {
+fn tasks_stop_first_if_the_ceiling_leaves_no_room() {
     let unhealthy = Counts { occupied: 4, unhealthy: 1, ..current(3, counts(4, 4, 4)) };
     assert_eq!(unhealthy.stops(unhealthy.starts(), 0).unhealthy, 1);
     let draining = Counts { occupied: 4, draining_healthy: 2, ..current(2, counts(4, 3, 4)) };
@@ -85,14 +85,14 @@ fn stops_before_it_replaces_where_the_ceiling_does_not_allow() {
 }
 
 #[test]
-fn an_unhealthy_task_makes_way_for_a_successor_without_a_place() {
+fn an_unhealthy_task_stops_for_a_replacement_that_cannot_be_placed() {
     let row = Counts { occupied: 4, unhealthy: 2, ..current(2, counts(4, 2, 8)) };
     assert_eq!(row.stops(row.starts(), 0).unhealthy, 0);
     assert_eq!(row.stops(row.starts(), 1).unhealthy, 1);
 }
 
 #[test]
-fn spares_no_task_of_which_nobody_knows_whether_it_is_there() {
+fn unconfirmed_tasks_do_not_count_as_surplus() {
     // There are six tasks and four are desired, but two are unconfirmed because their instance has only just
     // reconnected.
     let row = Counts { current: 6, current_settled: 4, current_healthy: 4, occupied: 6, ..counts(4, 4, 8) };
@@ -142,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn stays_within_the_bounds(counts in any_counts(), unplaced in 0..4_u32) {
+    fn starts_and_stops_stay_within_the_floor_and_ceiling(counts in any_counts(), unplaced in 0..4_u32) {
         let starts = counts.starts();
         if starts.now > 0 {
             prop_assert!(counts.occupied + starts.now <= counts.ceiling);

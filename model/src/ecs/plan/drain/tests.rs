@@ -49,7 +49,7 @@ fn carry_out(machine: &mut Machine) {
 }
 
 #[test]
-fn what_is_left_at_the_deadline_is_stopped_and_nothing_before() {
+fn remaining_tasks_stop_at_the_deadline_and_not_before() {
     for (stop_standalone, left) in [(false, vec![2]), (true, vec![])] {
         let mut machine = machine(DeploymentBounds::default());
         let deadline = machine.now.plus(Duration::from_secs(60));
@@ -70,7 +70,7 @@ fn what_is_left_at_the_deadline_is_stopped_and_nothing_before() {
 }
 
 #[test]
-fn names_what_it_waits_for() {
+fn progress_reports_why_each_task_blocks_the_drain() {
     let reasons = |machine: &Machine| {
         let instance = machine.state.instance(InstanceId::new(1)).expect("the instance is registered");
         let progress = progress(&machine.state, instance, machine.now);
@@ -101,7 +101,7 @@ fn names_what_it_waits_for() {
 }
 
 #[test]
-fn a_drain_that_is_asked_for_again_gets_the_new_deadline_and_active_ends_it() {
+fn draining_again_updates_the_deadline_and_reactivating_ends_the_drain() {
     let mut machine = machine(DeploymentBounds::default());
     let at = |seconds| Some(machine.now.plus(Duration::from_secs(seconds)));
     let (first, second) = (at(60), at(5));
@@ -125,7 +125,7 @@ fn a_drain_that_is_asked_for_again_gets_the_new_deadline_and_active_ends_it() {
 }
 
 #[test]
-fn protection_that_is_in_the_way_is_named() {
+fn progress_reports_scale_in_protection_that_blocks_the_drain() {
     let mut machine = machine(DeploymentBounds::default());
     let until = Some(machine.now.plus(Duration::from_secs(90)));
     machine.must(Command::ProtectTasks(TaskProtection { tasks: vec![TaskId::new(1)], until }));

@@ -35,7 +35,7 @@ fn lost(plan: &Plan) -> Vec<u128> {
 }
 
 #[test]
-fn declares_lost_what_was_silent_for_long_enough() {
+fn an_instance_is_declared_lost_after_the_timeout() {
     let machine = fleet(&["a", "a", "a", "b"]);
     let plan = plan_after(&machine, &[(1, 9)]);
     assert_eq!(lost(&plan), []);
@@ -44,7 +44,7 @@ fn declares_lost_what_was_silent_for_long_enough() {
 }
 
 #[test]
-fn declares_nobody_lost_while_everybody_is_silent() {
+fn no_instance_is_declared_lost_while_all_are_silent() {
     for zones in [vec!["a"], vec!["a", "a", "a"], vec!["a", "b", "c"]] {
         let machine = fleet(&zones);
         let all: Vec<(u128, u64)> = (1..).zip(&zones).map(|(number, _)| (number, 1000)).collect();
@@ -101,14 +101,14 @@ fn a_mostly_silent_zone_loses_one_instance_per_interval_longest_silence_first() 
 }
 
 #[test]
-fn other_zones_are_not_held_up() {
+fn a_silent_zone_does_not_delay_other_zones() {
     let machine = fleet(&["a", "a", "a", "b", "b", "b", "b"]);
     let plan = plan_after(&machine, &[(1, 60), (2, 60), (3, 60), (4, 60), (5, 60)]);
     assert_eq!(lost(&plan), [1, 4, 5]);
 }
 
 #[test]
-fn instances_that_were_lost_long_ago_do_not_protect_their_zone() {
+fn instances_lost_long_ago_do_not_delay_declaring_another_lost() {
     let mut machine = fleet(&["a", "a", "a", "b"]);
     for number in [1, 2] {
         machine.must(Command::SetInstanceConnected { id: InstanceId::new(number), connected: false });

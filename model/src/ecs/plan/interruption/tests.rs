@@ -51,7 +51,7 @@ fn carry_out(machine: &mut Machine) -> Option<Timestamp> {
 }
 
 #[test]
-fn a_service_has_its_notice_and_nobody_else_is_touched() {
+fn service_spot_tasks_get_their_notice_and_other_tasks_keep_running() {
     let mut machine = machine();
     assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
     let interruption = Interruption { since: machine.now, by_hours: false };
@@ -67,7 +67,7 @@ fn a_service_has_its_notice_and_nobody_else_is_touched() {
 }
 
 #[test]
-fn hours_interrupt_and_end_what_they_began() {
+fn spot_hours_start_interruptions_and_end_only_their_own() {
     let mut machine = machine();
     let at = |hour: i64| Timestamp::from_unix_ms((20_000 * 24 + hour) * 3_600_000);
     let id = InstanceId::new(1);

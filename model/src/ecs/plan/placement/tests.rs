@@ -421,7 +421,7 @@ fn spreads_over_zones_then_hosts_by_default() {
 }
 
 #[test]
-fn among_equals_the_least_loaded_takes_it() {
+fn the_least_loaded_instance_wins_a_tie() {
     let mut machine = Machine::new();
     let other = definition("other", 1, 500, 10);
     machine.define(&other);
@@ -448,7 +448,7 @@ fn random_is_the_same_for_a_seed_and_uses_the_whole_fleet() {
 }
 
 #[test]
-fn goes_on_where_zones_are_full() {
+fn a_full_zone_does_not_block_placement_in_other_zones() {
     let mut machine = three_zones();
     machine.register(instance(3, "b", 100, 100));
     let counts = spread_out(&machine, Vec::new(), 10);
@@ -457,7 +457,7 @@ fn goes_on_where_zones_are_full() {
 }
 
 #[test]
-fn an_instance_takes_only_so_many_tasks_however_small() {
+fn the_task_limit_per_instance_applies_to_tasks_of_any_size() {
     let mut machine = Machine::new();
     machine.register(instance(1, "a", 0, 0));
     let (rules, facts, cluster) =
@@ -480,7 +480,7 @@ fn an_instance_takes_only_so_many_tasks_however_small() {
 }
 
 #[test]
-fn a_named_instance_is_asked_alone() {
+fn place_on_considers_only_the_named_instance() {
     let machine = three_zones();
     let (rules, facts, cluster) = (PlacementRules::default(), web().facts, ClusterName::new(CLUSTER));
     let mut placer = Placer::new(&Request {

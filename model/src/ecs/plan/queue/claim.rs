@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_grows_with_its_age() {
+    fn an_older_claim_reserves_more_instances() {
         let extents: Vec<usize> =
             [0, 59, 60, 179, 180, 420, 3600].map(|seconds| extent(Duration::from_secs(seconds))).to_vec();
         assert_eq!(extents, [1, 1, 2, 2, 4, 8, 32]);

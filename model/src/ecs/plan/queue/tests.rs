@@ -96,7 +96,7 @@ impl World {
 }
 
 #[test]
-fn an_empty_queue_is_quiet() {
+fn an_empty_queue_yields_an_empty_plan() {
     let mut world = World::new(&[100]);
     assert_eq!(world.plan(), Plan::default());
     let errand = world.define("errand", 100);
@@ -106,7 +106,7 @@ fn an_empty_queue_is_quiet() {
 }
 
 #[test]
-fn what_waits_is_provisioning_and_gets_a_place_with_its_reason() {
+fn a_queued_task_is_provisioning_until_placed_with_a_decision() {
     let mut world = World::new(&[100]);
     let errand = world.define("errand", 60);
     let (first, second) = (world.queue(&errand, "a", 0), world.queue(&errand, "a", 0));
@@ -141,7 +141,7 @@ fn higher_priorities_come_first_then_the_oldest() {
 }
 
 #[test]
-fn parties_take_turns_by_what_they_run() {
+fn parties_take_turns_by_their_share_of_the_cluster() {
     let mut world = World::new(&[600]);
     let errand = world.define("errand", 100);
     let many: Vec<TaskId> = (0..6).map(|_| world.queue(&errand, "many", 0)).collect();
@@ -155,7 +155,7 @@ fn parties_take_turns_by_what_they_run() {
 }
 
 #[test]
-fn what_fits_nowhere_holds_up_nobody() {
+fn a_task_that_fits_nowhere_does_not_block_the_queue() {
     let mut world = World::new(&[100]);
     let (huge, small) = (world.define("huge", 5000), world.define("small", 10));
     let huge = world.queue(&huge, "a", 100);
@@ -169,7 +169,7 @@ fn what_fits_nowhere_holds_up_nobody() {
 }
 
 #[test]
-fn a_large_task_is_not_passed_for_ever() {
+fn small_tasks_do_not_starve_a_large_task() {
     let mut world = World::new(&[100, 100, 100]);
     let (large, small) = (world.define("large", 100), world.define("small", 30));
     let mut running: Vec<TaskId> = Vec::new();
@@ -223,7 +223,7 @@ fn a_claim_does_not_hold_up_a_higher_priority() {
 }
 
 #[test]
-fn a_task_whose_time_is_over_is_told_what_came_closest() {
+fn a_timed_out_task_names_the_closest_instance_in_its_stop_reason() {
     let mut world = World::new(&[100]);
     let errand = world.define("errand", 300);
     let deadline = world.machine.now.plus(Duration::from_secs(10));
@@ -251,7 +251,7 @@ fn a_task_whose_time_is_over_is_told_what_came_closest() {
 }
 
 #[test]
-fn a_task_that_fits_when_its_time_is_over_is_placed() {
+fn a_task_that_fits_after_its_deadline_is_still_placed() {
     let mut world = World::new(&[100]);
     let errand = world.define("errand", 100);
     let deadline = world.machine.now.plus(Duration::from_secs(10));
@@ -342,7 +342,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn never_beyond_what_fits_and_nothing_left_that_could_be_placed(seed in any::<u64>()) {
+    fn never_overcommits_and_places_every_task_that_fits(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut world = any_world(&mut dice);
         // `settle` checks after every command that no placement is rejected and no resource is allocated twice.
@@ -358,7 +358,7 @@ proptest! {
     }
 
     #[test]
-    fn nobody_is_placed_before_a_higher_priority_that_would_fit_as_well(seed in any::<u64>()) {
+    fn equal_sized_tasks_are_placed_in_priority_order(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut world = World::new(&[]);
         let errand = world.define("errand", 100);
@@ -377,7 +377,7 @@ proptest! {
     }
 
     #[test]
-    fn alike_parties_are_never_apart_by_more_than_one(seed in any::<u64>()) {
+    fn identical_parties_differ_by_at_most_one_placed_task(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let hosts: Vec<u32> = (0..1 + dice.below(3)).map(|_| 100 * dice.small(6)).collect();
         let mut world = World::new(&hosts);

@@ -24,7 +24,7 @@ fn policy() -> Policy {
 }
 
 #[test]
-fn the_oldest_tasks_go_before_their_time_when_there_are_too_many() {
+fn the_oldest_stopped_tasks_are_removed_early_when_over_the_limit() {
     let mut machine = Machine::new();
     machine.register(instance(1, "a", 1000, 1000));
     let web = definition("web", 1, 10, 10);
@@ -41,7 +41,7 @@ fn the_oldest_tasks_go_before_their_time_when_there_are_too_many() {
 }
 
 #[test]
-fn keeps_what_is_over_for_its_time_and_then_forgets_it() {
+fn stopped_tasks_are_removed_after_the_retention_period() {
     let mut machine = Machine::new();
     let web = definition("web", 1, 1, 1);
     machine.define(&web);
@@ -62,7 +62,7 @@ fn keeps_what_is_over_for_its_time_and_then_forgets_it() {
 }
 
 #[test]
-fn things_wait_for_what_is_in_them() {
+fn instances_and_clusters_are_removed_after_their_contents() {
     let mut machine = Machine::new();
     let web = definition("web", 1, 1, 1);
     machine.define(&web);
@@ -115,7 +115,7 @@ fn deleted_definitions_stay_as_long_as_anything_uses_them() {
 }
 
 #[test]
-fn one_plan_forgets_only_so_much() {
+fn one_plan_removes_a_limited_number_of_resources() {
     let mut machine = Machine::new();
     let web = definition("web", 1, 0, 0);
     machine.define(&web);

@@ -119,7 +119,7 @@ impl World {
 }
 
 #[test]
-fn a_host_that_joins_gets_its_share_and_no_task_is_missing_meanwhile() {
+fn a_new_host_gets_its_share_without_a_drop_in_running_tasks() {
     let mut world = World::new(&[(1, "a"), (2, "a")]);
     world.create(6);
     world.run(30);
@@ -164,7 +164,7 @@ fn protected_tasks_stay_where_they_are() {
 }
 
 #[test]
-fn a_task_whose_successor_fails_stays() {
+fn a_task_keeps_running_if_its_replacement_fails() {
     let mut world = World::new(&[(1, "a"), (2, "a")]);
     world.create(4);
     world.run(30);
@@ -176,7 +176,7 @@ fn a_task_whose_successor_fails_stays() {
 }
 
 #[test]
-fn waits_until_all_has_been_quiet_for_a_while() {
+fn automatic_rebalancing_waits_for_a_stable_period() {
     let mut world = World::new(&[(1, "a")]);
     world.create(4);
     world.run(30);
@@ -192,7 +192,7 @@ fn waits_until_all_has_been_quiet_for_a_while() {
 }
 
 #[test]
-fn the_cluster_has_a_budget_over_all_services() {
+fn the_move_limit_applies_across_all_services_of_a_cluster() {
     let mut world = World::new(&[(1, "a")]);
     world.policy.rebalance_moves = 3;
     for number in 0..5 {
@@ -249,7 +249,7 @@ fn services_that_cannot_be_improved_take_turns_with_one_that_can() {
 }
 
 #[test]
-fn some_services_are_left_alone() {
+fn some_service_settings_rule_out_rebalancing() {
     let strategy = |strategy: Vec<Strategy>| PlacementRules { strategy, ..PlacementRules::default() };
     let web = rebalanced("web", 4, DeploymentBounds::default());
     let bounds = DeploymentBounds { minimum_healthy_percent: 0, maximum_percent: 100 };
@@ -280,7 +280,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn ends_balanced_and_never_below_what_is_wanted(seed in any::<u64>()) {
+    fn ends_balanced_and_never_drops_below_the_desired_count(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let zones = ["a", "b", "c"];
         let first = 1 + dice.below(3);

@@ -59,7 +59,7 @@ fn takes_from_the_fullest_zone_then_the_fullest_host_then_the_newest() {
 }
 
 #[test]
-fn takes_what_serves_least_before_anything_else() {
+fn stops_the_least_useful_tasks_first() {
     let machine = machine(&["a", "a", "b"], &[1, 1, 1, 2, 3, 3]);
     let standing =
         |task: &Task| STANDINGS[usize::try_from(6 - task.id.number()).expect("the index fits in usize")];
@@ -123,7 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn stops_what_a_full_scan_would(seed in any::<u64>()) {
+    fn the_stop_order_matches_a_full_scan(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut machine = Machine::new();
         let definitions = [definition("web", 1, 10, 30), definition("batch", 1, 40, 20)];

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_from_the_second_round_up_to_the_cap() {
+    fn the_backoff_doubles_from_the_second_crash_up_to_the_cap() {
         let policy = Policy::default();
         let waits: Vec<Option<u64>> = [0, 1, 2, 3, 4, 10, 11, 40, u32::MAX]
             .map(|crashes| wait(crashes, &policy))

@@ -41,7 +41,7 @@ fn images_of_all_containers_are_pulled_at_once() {
 }
 
 #[test]
-fn a_container_is_created_only_when_what_it_depends_on_holds() {
+fn a_container_is_created_only_when_its_dependencies_are_satisfied() {
     let rows = [
         (Condition::Create, at(Stage::Pulled), false),
         (Condition::Create, at(Stage::Created), true),
@@ -81,7 +81,7 @@ fn an_essential_container_that_cannot_be_launched_fails_the_start() {
 }
 
 #[test]
-fn a_dependency_that_can_never_hold_stops_the_task() {
+fn an_unsatisfiable_dependency_stops_the_task() {
     let failed = Seen { failed: true, ..at(Stage::Stopped) };
     for (condition, target) in [
         (Condition::Success, exited(1)),
@@ -96,7 +96,7 @@ fn a_dependency_that_can_never_hold_stops_the_task() {
 }
 
 #[test]
-fn a_container_that_waits_in_vain_is_given_up_alone_if_the_task_can_do_without_it() {
+fn a_non_essential_container_with_an_unsatisfiable_dependency_is_discarded() {
     let containers =
         [container(true, &[]), container(false, &[(2, Condition::Success)]), container(false, &[])];
     let pulling = Seen { busy: Some(Action::Pull), ..at(Stage::Waiting) };
@@ -128,7 +128,7 @@ fn containers_stop_in_reverse_order() {
 }
 
 #[test]
-fn a_long_pull_does_not_hold_up_a_stop_but_a_start_under_way_does() {
+fn a_stop_waits_for_a_start_in_progress_but_not_for_a_pull() {
     let containers = [container(true, &[])];
     let pulling = Seen { busy: Some(Action::Pull), ..at(Stage::Waiting) };
     assert_eq!(stopping(&containers, &[pulling]), Step::Act(vec![(0, Action::Discard)]));
@@ -137,7 +137,7 @@ fn a_long_pull_does_not_hold_up_a_stop_but_a_start_under_way_does() {
 }
 
 #[test]
-fn a_restart_policy_repeats_a_run_that_was_long_enough() {
+fn a_restart_policy_restarts_a_container_that_ran_long_enough() {
     let mut containers = [container(true, &[])];
     containers[0].restart_policy = Some(RestartPolicy { period_ms: 60_000, ignored_exit_codes: vec![9] });
     let ran =
@@ -249,7 +249,7 @@ proptest! {
     /// For any sequence of container events, no step violates an invariant, and a task whose desired status is STOPPED
     /// eventually finishes.
     #[test]
-    fn every_task_keeps_the_rules_and_can_be_stopped(containers in tasks(), fates in fates()) {
+    fn every_task_upholds_the_invariants_and_can_be_stopped(containers in tasks(), fates in fates()) {
         let mut seen = vec![Seen::default(); containers.len()];
         let mut is_stopping = false;
         let mut status = DesiredStatus::Running;

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_images_from_other_texts() {
+    fn accepts_only_valid_image_references() {
         let digest = "a".repeat(64);
         let rows = [
             ("nginx".to_owned(), true),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_units_and_vcpus() {
+    fn parses_cpu_units_and_vcpus() {
         let rows = [
             ("256", Some(256)),
             ("1 vCPU", Some(1024)),
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_mib_and_gigabytes() {
+    fn parses_mib_and_gigabytes() {
         let rows = [
             ("512", Some(512)),
             ("1GB", Some(1024)),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_the_sizes_of_fargate() {
+    fn accepts_only_fargate_task_sizes() {
         let mut sizes = 0;
         for cpu in [128, 256, 512, 1024, 2048, 4096, 8192, 16_384, 32_768] {
             sizes += (1..=245_760).step_by(1).filter(|memory| is_fargate_size(cpu, *memory)).count();

@@ -150,7 +150,7 @@ fn provided() -> World {
 }
 
 #[test]
-fn a_group_has_one_provider_in_one_cluster_and_a_made_up_one_has_any() {
+fn only_an_existing_group_is_limited_to_one_provider_and_cluster() {
     let mut world = provided();
     assert!(
         verdict(create(&mut world, &of_group("second", "machines", "ENABLED"))).contains("provider: pool.")
@@ -167,7 +167,7 @@ fn a_group_has_one_provider_in_one_cluster_and_a_made_up_one_has_any() {
 }
 
 #[test]
-fn termination_protection_needs_scaling_and_a_group_that_protects() {
+fn termination_protection_needs_managed_scaling_and_instance_protection() {
     let mut world = provided();
     group(&mut world, "safe", true);
     let protection = json!({"autoScalingGroupProvider": {"managedTerminationProtection": "ENABLED"}});
@@ -200,7 +200,7 @@ fn claim_20_a_provider_in_use_is_not_removed_and_its_user_is_named() {
 }
 
 #[test]
-fn run_task_divides_and_waits_only_with_managed_scaling() {
+fn run_task_splits_by_provider_and_queues_only_with_managed_scaling() {
     let mut world = provided();
     let refused = verdict(decide_run(&mut world, json!({"capacityProviderStrategy": items(&["hand"])})));
     assert!(refused.contains("No Container Instances were found"), "{refused}");
@@ -236,7 +236,7 @@ fn run_task_divides_and_waits_only_with_managed_scaling() {
 }
 
 #[test]
-fn a_task_whose_place_was_taken_meanwhile_waits() {
+fn a_task_is_queued_if_another_request_takes_its_capacity_first() {
     let mut world = provided();
     host(&mut world, "pool");
     let ten = json!({"count": 10, "capacityProviderStrategy": items(&["pool"])});

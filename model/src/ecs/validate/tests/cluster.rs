@@ -8,7 +8,7 @@ use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict};
 
 #[test]
-fn clusters_are_made_with_known_settings() {
+fn create_cluster_accepts_only_valid_settings() {
     let mut world = World::new();
     let mut admission = world.admission();
     let execute = |change: Json| json!({"configuration": {"executeCommandConfiguration": change}});
@@ -70,7 +70,7 @@ fn clusters_are_made_with_known_settings() {
 }
 
 #[test]
-fn a_new_cluster_has_the_settings_that_the_account_has() {
+fn a_new_cluster_inherits_the_account_settings() {
     let mut world = World::new();
     let mut admission = world.admission();
     let mut insights = |world: &World, request: Json| {

@@ -20,7 +20,7 @@ fn resources() -> Json {
 }
 
 #[test]
-fn registration_needs_resources_that_make_sense() {
+fn registration_requires_valid_resources_and_attributes() {
     let mut world = World::new();
     let mut admission = world.admission();
     let rows = [
@@ -97,7 +97,7 @@ fn a_hello_registers_the_instance_that_it_names() {
 }
 
 #[test]
-fn only_an_instance_with_addresses_to_give_says_that_it_can() {
+fn only_an_instance_with_an_address_block_advertises_task_eni() {
     let mut world = World::new();
     let registration: pb::RegisterContainerInstanceRequest =
         message(&json!({"totalResources": resources(), "attributes": [{"name": TASK_ENI}]}));
@@ -148,7 +148,7 @@ fn only_an_instance_with_addresses_to_give_says_that_it_can() {
 }
 
 #[test]
-fn states_are_set_on_what_is_found() {
+fn update_state_changes_existing_instances_and_reports_missing_ones() {
     let mut world = World::new();
     let id = world.instance("default").to_string();
     let missing = "0".repeat(32);

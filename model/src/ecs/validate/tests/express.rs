@@ -54,7 +54,7 @@ fn an_image_and_a_port_are_enough() {
 }
 
 #[test]
-fn an_update_changes_what_it_names_and_makes_no_revision_without_need() {
+fn an_update_changes_only_given_fields_and_adds_no_needless_revision() {
     let mut world = World::new();
     create(&mut world, json!({"cpu": "512", "memory": "1024"})).expect("a service");
     let next = json!({"primaryContainer": {"image": "shop/web:2", "containerPort": 5000}});
@@ -70,7 +70,7 @@ fn an_update_changes_what_it_names_and_makes_no_revision_without_need() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused() {
+fn missing_or_conflicting_parameters_are_rejected() {
     let invalid = |text: &str| format!("InvalidParameterException: {text}");
     let needs = "The task definition web:1 needs the compatibility FARGATE, and a container Main with a single TCP port mapping that \
                  has a containerPort and a name.";

@@ -108,7 +108,7 @@ fn balancers(world: &World) -> Vec<&LoadBalancer> {
 }
 
 #[test]
-fn a_service_names_a_port_and_all_else_comes_and_goes_with_it() {
+fn gateway_resources_are_created_and_deleted_with_the_service() {
     let mut world = shop();
     make(&mut world, json!({})).expect("a gateway");
     assert!(balancers(&world).is_empty(), "nobody needs one yet");
@@ -156,7 +156,7 @@ fn a_service_names_a_port_and_all_else_comes_and_goes_with_it() {
 }
 
 #[test]
-fn a_route_follows_the_service_until_it_is_not_wanted_any_more() {
+fn a_route_follows_service_updates_until_its_connector_is_removed() {
     let mut world = shop();
     make(&mut world, json!({})).expect("a gateway");
     associate(&mut world, "edge");
@@ -193,7 +193,7 @@ fn a_route_follows_the_service_until_it_is_not_wanted_any_more() {
 }
 
 #[test]
-fn clients_speak_tls_where_somebody_issues_certificates() {
+fn gateways_use_https_when_a_certificate_issuer_is_configured() {
     let mut world = shop();
     world.has_issuer = true;
     make(&mut world, json!({})).expect("a gateway");
@@ -219,7 +219,7 @@ fn clients_speak_tls_where_somebody_issues_certificates() {
 }
 
 #[test]
-fn what_could_not_be_made_is_refused_before_somebody_needs_it() {
+fn invalid_gateways_and_connectors_are_rejected_up_front() {
     let own = |own: Json| json!({"configuration": {"hostSharedAlb": own}});
     let invalid = |text: &str| format!("InvalidParameterException: {text}");
     let rows = [
@@ -285,7 +285,7 @@ fn what_could_not_be_made_is_refused_before_somebody_needs_it() {
 }
 
 #[test]
-fn a_service_is_deployed_also_after_its_cluster_has_left_the_gateway() {
+fn a_service_still_deploys_after_its_cluster_leaves_the_gateway() {
     let mut world = shop();
     make(&mut world, json!({})).expect("a gateway");
     associate(&mut world, "edge");

@@ -8,7 +8,7 @@ use crate::validate::tests::world::verdict;
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000:";
 
 #[test]
-fn clusters_are_named_or_default() {
+fn a_cluster_reference_is_a_name_an_arn_or_the_default() {
     let view = State::default();
     let rows = [
         (None, "default".to_owned()),
@@ -57,7 +57,7 @@ fn services_tasks_and_instances_have_two_arn_formats() {
 }
 
 #[test]
-fn an_arn_of_another_region_names_nothing_here() {
+fn an_arn_of_another_region_is_rejected() {
     let (cluster, view) = (ClusterName::new("c"), State::default());
     let elsewhere = "arn:aws:ecs:eu-west-1:000000000000:";
     let id = "0123456789abcdef0123456789abcdef";

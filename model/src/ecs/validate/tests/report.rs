@@ -33,7 +33,7 @@ fn stopped() -> agent::TaskReport {
 }
 
 #[test]
-fn a_report_is_read_whole() {
+fn a_valid_report_is_parsed_completely() {
     let report = observed(&stopped()).expect("the report is valid");
     let seen = &report.observed;
     assert_eq!(report.task.to_string(), stopped().task_id);
@@ -52,7 +52,7 @@ fn a_report_is_read_whole() {
 }
 
 #[test]
-fn unknown_words_are_errors() {
+fn reports_with_unknown_or_invalid_values_are_rejected() {
     type Spoil = fn(&mut agent::TaskReport);
     let rows: [(Spoil, &str); 9] = [
         (|report| report.task_id = "web".into(), "its id is invalid"),

@@ -111,7 +111,7 @@ fn a_service_needs_a_name_a_definition_and_a_count() {
 }
 
 #[test]
-fn launch_types_and_networks_go_with_the_definition() {
+fn launch_type_and_network_must_match_the_task_definition() {
     let subnets = |count: usize| json!({"awsvpcConfiguration": {"subnets": vec!["subnet-1"; count]}});
     check_create(vec![
         (json!({"launchType": "EC2"}), "ok"),
@@ -148,7 +148,7 @@ fn launch_types_and_networks_go_with_the_definition() {
 }
 
 #[test]
-fn percentages_leave_room_to_deploy() {
+fn healthy_percentages_must_leave_room_to_deploy() {
     let percent = |minimum: i32, maximum: i32| {
         let configuration = json!({"minimumHealthyPercent": minimum, "maximumPercent": maximum});
         json!({"deploymentConfiguration": configuration})
@@ -167,7 +167,7 @@ fn percentages_leave_room_to_deploy() {
 }
 
 #[test]
-fn placement_is_said_in_known_words() {
+fn placement_strategies_and_constraints_are_validated() {
     let strategy = |kind: &str, field: &str| json!({"placementStrategy": [{"type": kind, "field": field}]});
     check_create(vec![
         (strategy("spread", "attribute:ecs.availability-zone"), "ok"),
@@ -206,7 +206,7 @@ fn placement_is_said_in_known_words() {
 }
 
 #[test]
-fn fargate_takes_what_it_takes_elsewhere() {
+fn fargate_services_have_the_same_restrictions_as_on_aws() {
     let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"], "assignPublicIp": "ENABLED"}});
     let base = json!({"launchType": "FARGATE", "taskDefinition": "fargate", "networkConfiguration": network});
     let fargate = |change: Json| with(&base, change);
@@ -251,7 +251,7 @@ fn fargate_takes_what_it_takes_elsewhere() {
 }
 
 #[test]
-fn the_default_of_a_cluster_holds_for_what_it_can_run() {
+fn the_default_strategy_applies_only_to_compatible_definitions() {
     let mut world = World::new();
     world.web();
     world.register(&fargate_definition("fargate"));
@@ -274,7 +274,7 @@ fn the_default_of_a_cluster_holds_for_what_it_can_run() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_refused_and_what_is_off_is_not() {
+fn unsupported_features_are_rejected_only_when_enabled() {
     let deployment = |change: Json| json!({"deploymentConfiguration": change});
     let breaker = |enable: bool| {
         deployment(json!({"deploymentCircuitBreaker": {"enable": enable, "rollback": enable}}))
@@ -374,7 +374,7 @@ fn creating_again_is_harmless_only_with_the_same_token_and_parameters() {
 }
 
 #[test]
-fn only_some_members_start_a_deployment() {
+fn only_some_fields_start_a_deployment() {
     let mut world = served();
     let starts = |world: &mut World, request: Json| {
         try_update(world, &request).expect("the request is valid").deployment.is_some()
@@ -399,7 +399,7 @@ fn only_some_members_start_a_deployment() {
 }
 
 #[test]
-fn an_absent_member_stays_and_an_empty_list_clears() {
+fn an_absent_field_is_unchanged_and_an_empty_list_clears() {
     let mut world = World::new();
     world.web();
     create(&mut world, &with(&web(), json!({"placementStrategy": [{"type": "random"}]})));
@@ -414,7 +414,7 @@ fn an_absent_member_stays_and_an_empty_list_clears() {
 }
 
 #[test]
-fn updates_of_what_cannot_be_updated_are_refused() {
+fn invalid_updates_and_deletions_are_rejected() {
     let mut world = served();
     let rows = [
         (json!({"service": "gone"}), "ServiceNotFoundException: Service not found."),

@@ -35,7 +35,7 @@ fn only_task(start: Start) -> Task {
 }
 
 #[test]
-fn calls_that_ecs_refuses_are_refused() {
+fn run_task_rejects_the_requests_that_ecs_rejects() {
     let mut world = furnished();
     world.register(&json!({
         "family": "vpc",
@@ -141,7 +141,7 @@ fn calls_that_ecs_refuses_are_refused() {
 }
 
 #[test]
-fn a_cluster_without_instances_is_said_to_be_so() {
+fn run_task_fails_in_a_cluster_without_instances() {
     let mut world = World::new();
     world.web();
     assert_eq!(
@@ -151,7 +151,7 @@ fn a_cluster_without_instances_is_said_to_be_so() {
 }
 
 #[test]
-fn tasks_are_what_the_definition_and_the_call_say() {
+fn tasks_combine_the_definition_and_the_request() {
     let mut world = furnished();
     let task = only_task(run(&mut world, &json!({})).expect("the request is valid"));
     assert_eq!(&*task.group, "family:web");
@@ -180,7 +180,7 @@ fn tasks_are_what_the_definition_and_the_call_say() {
 }
 
 #[test]
-fn what_does_not_fit_is_a_failure_and_the_rest_starts() {
+fn tasks_that_do_not_fit_are_failures_and_the_rest_start() {
     let mut world = furnished();
     let memory = json!({"overrides": {"memory": "400"}, "count": 3});
     let start = run(&mut world, &memory).expect("the request is valid");
@@ -198,7 +198,7 @@ fn what_does_not_fit_is_a_failure_and_the_rest_starts() {
 }
 
 #[test]
-fn a_token_starts_its_tasks_once() {
+fn a_client_token_starts_its_tasks_once() {
     let mut world = furnished();
     let request = json!({"clientToken": "t", "count": 2});
     let first = run(&mut world, &request).expect("the request is valid");
@@ -227,7 +227,7 @@ fn a_token_starts_its_tasks_once() {
 }
 
 #[test]
-fn start_task_asks_the_named_instances() {
+fn start_task_places_tasks_on_the_named_instances() {
     let mut world = furnished();
     let instance = world.instance("default");
     world.cluster("other");
@@ -304,7 +304,7 @@ fn tasks_are_stopped_described_and_listed() {
 }
 
 #[test]
-fn queued_tasks_wait_instead_of_being_refused() {
+fn queued_tasks_wait_instead_of_being_rejected() {
     let mut world = World::new();
     world.web();
     assert_eq!(
@@ -322,7 +322,7 @@ fn queued_tasks_wait_instead_of_being_refused() {
 }
 
 #[test]
-fn a_queue_has_its_own_limits() {
+fn queue_priority_and_timeout_are_range_checked() {
     let mut world = furnished();
     let rows = [
         (json!({}), "ok"),
@@ -338,7 +338,7 @@ fn a_queue_has_its_own_limits() {
 }
 
 #[test]
-fn a_queued_call_can_be_repeated() {
+fn a_queued_run_task_is_idempotent() {
     let mut world = furnished();
     let request = json!({"count": 2, "clientToken": "once", "queue": {}});
     let first = run(&mut world, &request).expect("the request is valid");
@@ -353,7 +353,7 @@ fn a_queued_call_can_be_repeated() {
 }
 
 #[test]
-fn a_cluster_without_hosts_gets_those_of_others_for_tasks_of_fargate() {
+fn a_cluster_without_hosts_borrows_shared_hosts_for_fargate_tasks() {
     let mut world = furnished();
     world.cluster("empty");
     let key = world.register(&json!({

@@ -107,7 +107,7 @@ fn a_definition_needs_a_family_and_containers() {
 }
 
 #[test]
-fn fills_in_what_ecs_echoes() {
+fn registration_fills_in_the_defaults_that_ecs_returns() {
     let mut world = World::new();
     let request = json!({
         "family": "web",
@@ -144,7 +144,7 @@ fn fills_in_what_ecs_echoes() {
 }
 
 #[test]
-fn facts_say_what_a_task_holds() {
+fn facts_list_the_resources_that_a_task_reserves() {
     let mut world = World::new();
     let port = |mode: &str| {
         json!({

@@ -92,7 +92,7 @@ fn names_the_one_condition_that_fails() {
 }
 
 #[test]
-fn apply_refuses_what_no_longer_fulfils_its_constraints() {
+fn apply_rejects_tasks_whose_constraints_no_longer_hold() {
     let definition = definition("web", 1, 10, 10);
     let mut machine = Machine::new();
     machine.define(&definition);

@@ -93,7 +93,7 @@ fn a_proxy_that_reaches_no_task_does_not_block_a_deployment() {
 }
 
 #[test]
-fn only_checkers_vote_and_a_verdict_outlives_them_and_the_leader() {
+fn only_checkers_vote_and_verdicts_survive_checker_and_leader_changes() {
     let mut scene = Scene::new(20);
     scene.settle();
     let checkers = scene.checkers();
@@ -170,7 +170,7 @@ fn a_proxy_that_never_acknowledges_delays_a_task_by_the_deregistration_delay() {
 }
 
 #[test]
-fn a_task_is_healthy_when_nobody_will_check_it() {
+fn a_task_is_healthy_when_no_proxy_will_check_it() {
     assert_eq!(Scene::new(0).settle(), Some(Standing::Healthy));
     let mut scene = Scene::new(1);
     assert_eq!(scene.settle(), None);
@@ -183,7 +183,7 @@ fn a_task_is_healthy_when_nobody_will_check_it() {
 }
 
 #[test]
-fn an_idle_round_looks_at_nothing() {
+fn an_idle_round_inspects_nothing() {
     let mut scene = Scene::new(1);
     scene.hear("0", Healthy);
     scene.settle();

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_has_a_path_only_for_http() {
+    fn a_health_check_target_has_a_path_only_for_http() {
         let path = Some("/a/b?c=d:e".to_owned());
         assert_eq!(
             Probe::parse("http:8080/a/b?c=d:e"),

@@ -85,7 +85,7 @@ fn instance_check() -> classic::HealthCheck {
 }
 
 #[test]
-fn its_parts_are_hidden_from_version_2_and_are_deleted_with_it() {
+fn classic_resources_are_hidden_from_elbv2_and_deleted_together() {
     let mut world = world();
     let balancers = validate::balancers(&pb::DescribeLoadBalancersRequest::default(), &world.state);
     let groups = validate::target_group::describe(&pb::DescribeTargetGroupsRequest::default(), &world.state);

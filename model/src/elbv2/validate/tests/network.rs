@@ -62,7 +62,7 @@ fn listener(
 }
 
 #[test]
-fn a_listener_forwards_to_targets_that_take_all_that_comes() {
+fn a_listener_forwards_only_to_groups_with_a_compatible_protocol() {
     let mut world = World::new();
     let balancer = balancer(&mut world);
     let groups = ["HTTP", "TCP", "UDP", "TCP_UDP"].map(|protocol| (protocol, group(&mut world, protocol)));
@@ -79,7 +79,7 @@ fn a_listener_forwards_to_targets_that_take_all_that_comes() {
 }
 
 #[test]
-fn connections_and_datagrams_are_listeners_of_their_own_for_a_proxy() {
+fn a_tcp_udp_listener_becomes_two_listeners_in_the_routing_table() {
     let mut world = World::new();
     let balancer = balancer(&mut world);
     let group = group(&mut world, "TCP_UDP");

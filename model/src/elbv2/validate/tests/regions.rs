@@ -39,7 +39,7 @@ fn race_for_a_port(level: u32, region: Option<&Region>) -> Reply {
 }
 
 #[test]
-fn a_port_is_given_once_in_every_region() {
+fn concurrent_requests_cannot_take_the_same_port_in_any_region() {
     let europe = Region::new("eu-west-1");
     for region in [None, Some(&europe)] {
         assert!(matches!(race_for_a_port(SHARED_LEVEL, region), Err(Rejection::Stale { .. })), "{region:?}");
@@ -47,7 +47,7 @@ fn a_port_is_given_once_in_every_region() {
 }
 
 #[test]
-fn entries_of_earlier_levels_keep_their_effect() {
+fn log_entries_of_earlier_feature_levels_keep_their_effect() {
     assert!(race_for_a_port(SHARED_LEVEL - 1, None).is_err());
     assert_eq!(race_for_a_port(SHARED_LEVEL - 1, Some(&Region::new("eu-west-1"))), Ok(Outcome::Applied));
 }

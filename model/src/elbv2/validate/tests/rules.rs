@@ -56,7 +56,7 @@ fn create(world: &mut World, priority: i32, conditions: Vec<pb::RuleCondition>) 
 }
 
 #[test]
-fn a_condition_comes_back_in_the_member_of_its_field() {
+fn a_legacy_condition_is_returned_with_its_per_field_config() {
     let mut world = World::new();
     balanced(&mut world);
     let arn =
@@ -76,7 +76,7 @@ fn a_condition_comes_back_in_the_member_of_its_field() {
 }
 
 #[test]
-fn what_makes_no_rule_is_refused_and_the_default_stays() {
+fn invalid_rules_are_rejected_and_the_default_cannot_be_deleted() {
     let mut world = World::new();
     balanced(&mut world);
     create(&mut world, 10, vec![condition("path-pattern", &["/a"])]).expect("the request is valid");
@@ -105,7 +105,7 @@ fn what_makes_no_rule_is_refused_and_the_default_stays() {
 }
 
 #[test]
-fn rules_change_places_in_one_call() {
+fn rules_swap_priorities_in_one_call() {
     let mut world = World::new();
     balanced(&mut world);
     let one = create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("the request is valid");
@@ -121,7 +121,7 @@ fn rules_change_places_in_one_call() {
 }
 
 #[test]
-fn a_proxy_gets_no_listener_that_it_would_serve_otherwise() {
+fn an_older_proxy_gets_no_listener_that_it_would_serve_incorrectly() {
     let mut world = World::new();
     balanced(&mut world);
     assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 1);
@@ -131,7 +131,7 @@ fn a_proxy_gets_no_listener_that_it_would_serve_otherwise() {
 }
 
 #[test]
-fn what_controllers_of_before_do_not_know_waits_for_them() {
+fn rules_and_target_group_changes_need_feature_level_4() {
     let mut world = World::new();
     let group = balanced(&mut world);
     let level = |command: Command| command.level();
@@ -169,7 +169,7 @@ pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
 }
 
 #[test]
-fn what_a_security_group_lets_in_may_connect() {
+fn security_groups_restrict_the_sources_of_a_listener() {
     let mut world = World::new();
     balanced(&mut world);
     let arn =
@@ -190,7 +190,7 @@ fn what_a_security_group_lets_in_may_connect() {
 }
 
 #[test]
-fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
+fn a_manually_registered_target_is_routed_to_and_reports_health() {
     let mut world = World::new();
     let group = balanced(&mut world);
     let named = |id: &str, port| pb::TargetDescription { id: Some(id.into()), port, ..Default::default() };
@@ -242,7 +242,7 @@ fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
 }
 
 #[test]
-fn a_protected_load_balancer_stays() {
+fn a_protected_load_balancer_cannot_be_deleted() {
     let mut world = World::new();
     balanced(&mut world);
     let arn = Some(
@@ -262,7 +262,7 @@ fn a_protected_load_balancer_stays() {
 }
 
 #[test]
-fn groups_that_keep_their_clients_need_a_rule_that_does() {
+fn splitting_traffic_over_sticky_groups_needs_group_stickiness() {
     let mut world = World::new();
     let one = balanced(&mut world);
     let request = pb::CreateTargetGroupRequest {

@@ -69,7 +69,7 @@ pub(crate) fn table(view: &State) -> wire::Table {
 }
 
 #[test]
-fn status_codes_are_given_one_by_one_and_as_ranges() {
+fn status_codes_parse_as_single_codes_lists_and_ranges() {
     let read = |text: &str| {
         codes(text, HTTP_CODES).map(|all| all.iter().map(|one| (one.first, one.last)).collect::<Vec<_>>())
     };

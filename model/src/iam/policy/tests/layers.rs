@@ -61,7 +61,7 @@ fn naming(principal: &str) -> Value {
 }
 
 #[test]
-fn policies_are_evaluated_in_the_order_of_aws() {
+fn policies_are_evaluated_in_the_same_order_as_in_aws() {
     // Columns: caller, [identity, boundary, session] policies, principal that the resource policy allows, result.
     let rows = [
         (ANA, ["-", "-", "-"], "-", "?Identity"),
@@ -183,7 +183,7 @@ fn a_deny_that_takes_too_much_work_to_match_is_not_skipped() {
 }
 
 #[test]
-fn a_user_with_every_policy_at_its_quota_is_within_the_limit_of_work() {
+fn a_user_with_every_policy_at_its_quota_is_within_the_step_limit() {
     let actions: Vec<String> = (0..379).map(|number| format!("ecs:Action{number:03}")).collect();
     let full = document(&json!({"Effect": "Allow", "Action": actions, "Resource": "*"}), Kind::Identity);
     assert!(full.size() > 6_000);

@@ -13,7 +13,7 @@ fn check(marked: &str, kind: Kind, message: &str) {
 }
 
 #[test]
-fn a_mistake_in_the_document_has_its_line_and_column() {
+fn an_error_in_the_document_reports_its_line_and_column() {
     let rows = [
         ("^", "Invalid JSON"),
         ("{\n  \"Id\": \"é\" ^\"Statement\": []}", "Invalid JSON"),
@@ -33,7 +33,7 @@ fn a_mistake_in_the_document_has_its_line_and_column() {
 }
 
 #[test]
-fn a_mistake_in_a_statement_has_its_line_and_column() {
+fn an_error_in_a_statement_reports_its_line_and_column() {
     let statement =
         |fields: &str| format!("{{\"Version\": \"2012-10-17\",\r\n\"Statement\": [\n\t{fields}]}}");
     let rows = [

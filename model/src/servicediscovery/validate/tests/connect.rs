@@ -63,7 +63,7 @@ fn names(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn a_port_has_a_name_and_an_address_as_long_as_its_service() {
+fn a_port_has_a_name_and_virtual_ip_until_its_service_is_deleted() {
     let mut world = shop();
     let alias = json!({"clientAliases": [{"port": 80, "dnsName": "Web"}]});
     let (key, command) = create(&mut world, "web", &named(alias)).expect("the service is accepted");
@@ -93,7 +93,7 @@ fn a_port_has_a_name_and_an_address_as_long_as_its_service() {
 }
 
 #[test]
-fn what_is_to_be_encrypted_goes_by_the_proxy_of_its_host_and_no_other_way() {
+fn a_tls_port_is_served_only_by_proxies_that_support_the_mtls_tunnel() {
     let mut world = shop();
     let issuer =
         json!({"issuerCertificateAuthority": {"awsPcaAuthorityArn": world.state.scope().authority()}});
@@ -126,7 +126,7 @@ fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_
 }
 
 #[test]
-fn what_could_not_be_obeyed_is_refused() {
+fn invalid_or_unsupported_configurations_are_rejected() {
     let mut world = shop();
     let one = |change: Json| named(change);
     let invalid = |text: &str| format!("InvalidParameterException: {text}");
@@ -167,7 +167,7 @@ fn what_could_not_be_obeyed_is_refused() {
 }
 
 #[test]
-fn of_two_that_want_one_name_at_once_the_second_gets_nothing() {
+fn the_second_of_two_concurrent_claims_of_a_name_is_rejected() {
     let mut world = shop();
     let first = create(&mut world, "first", &named(json!({}))).expect("the discovery name is free");
     let second = create(&mut world, "second", &named(json!({})))
@@ -182,7 +182,7 @@ fn of_two_that_want_one_name_at_once_the_second_gets_nothing() {
 }
 
 #[test]
-fn a_name_that_means_two_things_is_told_with_its_namespace_alone() {
+fn an_ambiguous_alias_resolves_only_with_its_namespace() {
     let mut world = shop();
     meet_in(&mut world, "default", "other");
     let alias = |namespace: &str| {
@@ -202,7 +202,7 @@ fn a_name_that_means_two_things_is_told_with_its_namespace_alone() {
 }
 
 #[test]
-fn groups_of_the_tasks_say_who_may_ask_for_them() {
+fn security_groups_of_the_tasks_restrict_who_may_connect() {
     let mut world = shop();
     let (_, made) = create(&mut world, "web", &named(json!({}))).expect("the service is accepted");
     world.apply(made);
@@ -220,7 +220,7 @@ fn groups_of_the_tasks_say_who_may_ask_for_them() {
 }
 
 #[test]
-fn a_new_revision_gets_its_share_of_what_comes_by_name_and_all_tests() {
+fn a_canary_gets_its_traffic_share_and_all_requests_with_the_header() {
     let mut world = shop();
     let tests = json!({"header": {"name": "x-try", "value": {"exact": "yes"}}});
     let alias = json!({"clientAliases": [{"port": 80, "testTrafficRules": tests}]});

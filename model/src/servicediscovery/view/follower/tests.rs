@@ -101,7 +101,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn followers_and_agents_have_what_the_state_says(seed in any::<u64>()) {
+    fn follower_and_agents_match_the_full_computation(seed in any::<u64>()) {
         let (mut dice, mut world, mut follower) = (Dice::new(seed), World::new(), Follower::new(DOMAIN));
         let (mut agent, mut legacy, mut legacy_told) = (Agent::default(), wire::Names::default(), None);
         for _ in 0..60 {
@@ -134,7 +134,7 @@ proptest! {
 }
 
 #[test]
-fn a_change_and_a_reconnect_cost_the_same_in_a_fleet_ten_times_as_large() {
+fn update_and_reconnect_costs_do_not_grow_with_the_fleet() {
     let [small, large] = [20, 200].map(|services| {
         let mut world = World::of_one_group(services, 5);
         let (mut follower, mut agent) = (Follower::new(DOMAIN), Agent::default());

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_label_is_a_word_that_is_no_number_and_not_of_aws() {
+    fn labels_reject_leading_digits_reserved_prefixes_and_symbols() {
         for label in ["prod", "Prod.2", "_x", "a-b"] {
             assert!(is_label(label), "{label}");
         }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_twice_counts_once() {
+    fn duplicate_labels_count_once() {
         let parsed = parse(&["a", "b", "a"].map(str::to_owned)).unwrap();
         assert_eq!(parsed, ["a", "b"]);
         assert!(parse(&[]).is_err() && parse(&["x".repeat(LENGTH + 1)]).is_err());

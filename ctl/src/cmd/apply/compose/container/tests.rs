@@ -28,7 +28,7 @@ fn options(mapped: &Mapped) -> ecs::DockerOptions {
 }
 
 #[test]
-fn keys_become_ecs_members_where_possible() {
+fn keys_map_to_ecs_fields_where_possible() {
     let rows = [
         ("entrypoint: [], command: [sh]", json!({"entryPoint": [""], "command": ["sh"]})),
         ("entrypoint: ''", json!({"entryPoint": [""], "dockerOptions": {"clearEntryPoint": true}})),

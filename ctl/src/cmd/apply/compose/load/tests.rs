@@ -23,7 +23,7 @@ fn with_env_file(content: &[u8]) -> Result<Project, String> {
 }
 
 #[test]
-fn files_of_variables_are_read_in_common_encodings() {
+fn env_files_are_read_in_common_encodings() {
     let wide: Vec<u8> = "\u{feff}A=é\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in ["\u{feff}A=é\r\n".as_bytes(), b"# caf\xe9\nA=\xc3\xa9", &wide] {
         let project = with_env_file(content).unwrap();
@@ -122,7 +122,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn any_text_loads_or_gets_a_message(text in r#"(\PC|[-?:,\[\]{}#&*!|>'"%\\$= \t\r\n]|\n  |a: |<<: |!reset |---|\\ud800|a){0,16}"#) {
+    fn any_text_loads_or_fails_with_a_message(text in r#"(\PC|[-?:,\[\]{}#&*!|>'"%\\$= \t\r\n]|\n  |a: |<<: |!reset |---|\\ud800|a){0,16}"#) {
         for result in [project(&[("compose.yaml", format!("{WEB}    command: {text}"))]), project(&[("compose.yaml", &text)]), with_env_file(text.as_bytes())] {
             prop_assert!(result.map_or_else(|error| !error.is_empty(), |project| project.name == "shop"));
         }

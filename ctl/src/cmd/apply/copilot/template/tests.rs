@@ -104,7 +104,7 @@ fn an_environment_overrides_fields_and_drops_their_alternatives() {
 }
 
 #[test]
-fn what_cannot_be_obeyed_is_rejected_with_all_other_errors() {
+fn unsupported_fields_are_rejected_together_with_all_other_errors() {
     let rows = [
         ("Worker Service", "subscribe: {topics: [{name: a, service: b}]}", "`subscribe` is not supported"),
         (
@@ -147,7 +147,7 @@ fn what_cannot_be_obeyed_is_rejected_with_all_other_errors() {
 }
 
 #[test]
-fn schedules_get_the_syntax_of_eventbridge() {
+fn schedules_are_converted_to_eventbridge_syntax() {
     for (schedule, expected) in [
         ("@weekly", Some("cron(0 0 ? * 1 *)")),
         ("@every 1h30m", Some("rate(90 minutes)")),
@@ -169,7 +169,7 @@ fn schedules_get_the_syntax_of_eventbridge() {
 
 proptest! {
     #[test]
-    fn any_value_in_any_place_gives_a_template_or_an_error(
+    fn any_edit_of_a_manifest_yields_a_template_or_an_error(
         start in 0..WEB.len(),
         length in 0..30_usize,
         value in prop::sample::select(vec!["", "[]", "{}", "[{}]", "a", "-1", "true", "${", "{a: [b]}", ": ", "\n"]),

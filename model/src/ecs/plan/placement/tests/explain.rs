@@ -33,7 +33,7 @@ fn event_about(what: &str) -> String {
 }
 
 #[test]
-fn says_what_ecs_says() {
+fn events_and_failures_use_the_ecs_wording() {
     let id = "00000000000000000000000000000001";
     let rows: [(&[Reason], &str, &str); 9] = [
         (&[memory(2, 1)], "has insufficient memory available", "RESOURCE:MEMORY"),
@@ -78,7 +78,7 @@ fn says_what_ecs_says() {
 }
 
 #[test]
-fn draining_instances_are_no_candidates_of_a_call() {
+fn api_failures_leave_out_draining_instances() {
     let draining = Reason::NotActive(InstanceStatus::Draining);
     let also_full = [draining.clone(), memory(9, 1)];
     let refusals = refusals(&[(1, &[draining]), (2, &also_full)]);
@@ -87,7 +87,7 @@ fn draining_instances_are_no_candidates_of_a_call() {
 }
 
 #[test]
-fn the_closest_is_the_one_that_lacks_the_least() {
+fn the_closest_instance_has_the_smallest_shortfall() {
     let rows: [(&[Row<'_>], u128); 5] = [
         // The instance with the smaller shortfall is closer.
         (&[(1, &[memory(1000, 10)]), (2, &[memory(1000, 900)])], 2),
@@ -106,7 +106,7 @@ fn the_closest_is_the_one_that_lacks_the_least() {
 }
 
 #[test]
-fn counts_instances_by_what_was_in_the_way() {
+fn counts_instances_by_rejection_reason() {
     let refusals = refusals(&[(1, &[memory(8, 4)]), (2, &[memory(8, 1)]), (3, &[Reason::Disconnected])]);
     let expected = "cannot be placed: 2 instances: memory; 1: agent not connected; closest \
                     00000000000000000000000000000001: memory 8 MiB needed, 4 MiB free";
@@ -129,7 +129,7 @@ fn refusals_of_many(both: &[Reason]) -> Refusals {
 }
 
 #[test]
-fn events_about_different_instances_have_one_gist() {
+fn events_that_differ_only_in_the_instance_are_duplicates() {
     let about = |id, reason| refusals(&[(id, &[reason])]).event("web");
     assert_eq!(gist(&about(1, memory(2, 1))), gist(&about(2, memory(9, 3))));
     assert_ne!(gist(&about(1, memory(2, 1))), gist(&about(1, cpu(2, 1))));

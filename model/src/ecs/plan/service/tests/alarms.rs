@@ -71,7 +71,7 @@ impl World {
 }
 
 #[test]
-fn an_alarm_takes_a_deployment_back_also_once_all_its_tasks_run() {
+fn an_alarm_rolls_back_a_deployment_even_after_all_tasks_run() {
     let mut world = World::with_alarm();
     world.ring(AlarmState::Ok);
     world.go_on(1);
@@ -87,7 +87,7 @@ fn an_alarm_takes_a_deployment_back_also_once_all_its_tasks_run() {
 }
 
 #[test]
-fn a_deployment_without_alarm_is_done_once_that_could_have_rung() {
+fn a_deployment_succeeds_if_no_alarm_fires_during_the_bake_time() {
     let mut world = World::with_alarm();
     world.ring(AlarmState::Ok);
     world.go_on(1);
@@ -97,7 +97,7 @@ fn a_deployment_without_alarm_is_done_once_that_could_have_rung() {
 }
 
 #[test]
-fn what_may_be_the_remedy_is_not_taken_back_and_the_service_says_so() {
+fn an_alarm_already_firing_is_ignored_and_an_event_reports_it() {
     let mut world = World::with_alarm();
     world.ring(AlarmState::Alarm);
     world.go_on(1);

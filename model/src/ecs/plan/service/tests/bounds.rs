@@ -159,7 +159,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn stays_within_the_bounds_and_comes_to_an_end(seed in any::<u64>()) {
+    fn planning_stays_within_the_percentages_and_terminates(seed in any::<u64>()) {
         let mut world = any_world(&mut Dice::new(seed));
         let mut rounds = 0;
         while !step_within_bounds(&mut world)? {
@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn gets_any_service_to_where_it_should_be(seed in any::<u64>()) {
+    fn any_service_reaches_a_steady_state(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let mut world = any_world(&mut dice);
         // Restore all instances, and choose percentages that allow the deployment to progress.

@@ -13,7 +13,7 @@ fn crash_all(world: &mut World) {
 }
 
 #[test]
-fn the_first_crash_is_followed_at_once_and_the_next_ones_later_and_later() {
+fn the_first_crash_is_replaced_at_once_and_later_ones_back_off() {
     let mut world = World::new(1);
     let mut waits = Vec::new();
     for _ in 0..6 {
@@ -38,7 +38,7 @@ fn the_first_crash_is_followed_at_once_and_the_next_ones_later_and_later() {
 }
 
 #[test]
-fn only_the_successors_of_crashed_tasks_wait() {
+fn only_replacements_of_crashed_tasks_back_off() {
     let mut world = World::new(4);
     for _ in 0..3 {
         world.wait(Duration::from_secs(60));
@@ -68,7 +68,7 @@ fn a_new_deployment_starts_without_waiting() {
 }
 
 #[test]
-fn a_deployment_in_a_crash_loop_is_not_called_complete_between_two_crashes() {
+fn a_crash_looping_deployment_does_not_complete_between_crashes() {
     let mut world = World::new(1);
     for _ in 0..4 {
         world.settle();

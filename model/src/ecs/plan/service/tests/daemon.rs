@@ -49,7 +49,7 @@ fn running(world: &World) -> usize {
 }
 
 #[test]
-fn follows_instances_that_come_and_go() {
+fn a_daemon_follows_instances_that_join_and_leave() {
     let mut world = world(percent(0, 100));
     world.come_to_rest();
     assert_eq!([1, 2, 3].map(|number| world.wanted_on(number)), [1, 1, 1]);
@@ -69,7 +69,7 @@ fn follows_instances_that_come_and_go() {
 }
 
 #[test]
-fn a_lost_instance_keeps_its_task_and_has_one_when_it_is_back() {
+fn a_lost_instance_keeps_its_daemon_task_when_it_returns() {
     let mut world = world(percent(0, 100));
     world.come_to_rest();
     let before: Vec<TaskId> = world.wanted().iter().map(|task| task.id).collect();
@@ -123,7 +123,7 @@ fn stops_last_on_a_draining_instance() {
 }
 
 #[test]
-fn a_deployment_stops_before_it_starts_and_keeps_the_floor() {
+fn a_deployment_stops_before_starting_and_keeps_the_minimum_healthy() {
     let mut world = world(percent(50, 100));
     world.come_to_rest();
     let id = world.deploy(|_| {});
@@ -143,7 +143,7 @@ fn a_deployment_stops_before_it_starts_and_keeps_the_floor() {
 }
 
 #[test]
-fn a_crashed_task_waits_and_the_others_do_not() {
+fn crash_backoff_applies_only_to_the_instance_of_the_crash() {
     let mut world = world(percent(0, 100));
     world.come_to_rest();
     let crashing = world.wanted()[0].id;
@@ -183,7 +183,7 @@ fn place_app(view: &State, cpu_units: u32) -> Result<InstanceId, Vec<Reason>> {
 }
 
 #[test]
-fn is_the_first_on_an_instance_and_its_resources_are_kept() {
+fn a_daemon_starts_first_and_its_resources_are_reserved() {
     let mut world = world(percent(0, 100));
     world.come_to_rest();
     for number in 1..=3 {
@@ -219,7 +219,7 @@ fn is_the_first_on_an_instance_and_its_resources_are_kept() {
 }
 
 #[test]
-fn says_which_instance_has_no_room() {
+fn reports_which_instance_has_no_room() {
     let mut world = world(percent(0, 100));
     let big = definition("big", 1, 950, 10);
     world.machine.define(&big);
@@ -237,7 +237,7 @@ fn says_which_instance_has_no_room() {
 }
 
 #[test]
-fn where_an_instance_is_lost_no_task_is_missing() {
+fn a_lost_instance_does_not_count_towards_the_desired_count() {
     let mut world = world(percent(0, 100));
     world.come_to_rest();
     world.lose(3);

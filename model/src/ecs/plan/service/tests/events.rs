@@ -6,7 +6,7 @@ use super::World;
 use crate::fixture::instance;
 
 #[test]
-fn says_once_why_a_task_found_no_place_and_goes_on_when_one_turns_up() {
+fn reports_a_placement_failure_once_and_resumes_when_there_is_room() {
     let mut world = World::new(2);
     world.deploy(|definition| definition.facts.containers[0].memory_mib = 4000);
     let mut wakes = 0;
@@ -27,7 +27,7 @@ fn says_once_why_a_task_found_no_place_and_goes_on_when_one_turns_up() {
 }
 
 #[test]
-fn says_anew_when_the_reason_is_another() {
+fn records_a_new_event_when_the_reason_changes() {
     let mut world = World::new(1);
     world.deploy(|definition| definition.facts.containers[0].memory_mib = 4000);
     world.settle();
@@ -40,7 +40,7 @@ fn says_anew_when_the_reason_is_another() {
 }
 
 #[test]
-fn what_the_newest_event_says_is_not_said_again_for_another_deployment() {
+fn the_newest_event_is_not_repeated_for_another_deployment() {
     let mut world = World::new(1);
     for _ in 0..2 {
         world.deploy(|definition| definition.facts.containers[0].memory_mib = 4000);
@@ -52,7 +52,7 @@ fn what_the_newest_event_says_is_not_said_again_for_another_deployment() {
 }
 
 #[test]
-fn places_what_it_can() {
+fn places_the_tasks_that_fit_and_reports_the_rest() {
     let mut world = World::new(70);
     world.settle();
     assert_eq!(world.wanted().len(), 60, "ten fit on each of six instances");

@@ -15,7 +15,7 @@ use crate::ecs::task::{Owner, StopCode};
 use crate::fixture::{definition, instance, service, service_key};
 
 #[test]
-fn starts_what_is_wanted_and_says_when_it_is_there() {
+fn starts_the_desired_tasks_and_reports_a_steady_state() {
     let mut world = World::new(3);
     world.settle();
     assert_eq!(world.wanted().len(), 3);
@@ -37,7 +37,7 @@ fn starts_what_is_wanted_and_says_when_it_is_there() {
 }
 
 #[test]
-fn spreads_over_zones_and_names_itself_on_its_tasks() {
+fn spreads_tasks_over_zones_and_sets_their_group_and_owner() {
     let mut world = World::new(6);
     world.settle();
     let service = world.service().clone();
@@ -63,7 +63,7 @@ fn spreads_over_zones_and_names_itself_on_its_tasks() {
 }
 
 #[test]
-fn does_nothing_when_all_is_well() {
+fn plans_nothing_for_a_steady_service() {
     let mut world = World::new(4);
     world.come_to_rest();
     for _ in 0..3 {
@@ -94,7 +94,7 @@ fn follows_the_desired_count() {
 }
 
 #[test]
-fn a_stopped_task_has_a_successor() {
+fn a_task_stopped_by_a_user_is_replaced() {
     let mut world = World::new(2);
     world.come_to_rest();
     let victim = world.wanted()[0].id;
@@ -111,7 +111,7 @@ fn a_stopped_task_has_a_successor() {
 }
 
 #[test]
-fn splits_what_is_too_much_for_one_command() {
+fn splits_a_large_scale_out_into_several_commands() {
     let mut world = World::new(0);
     let small = definition("small", 1, 0, 0);
     world.machine.define(&small);
@@ -140,7 +140,7 @@ fn splits_what_is_too_much_for_one_command() {
 }
 
 #[test]
-fn gives_its_tasks_the_tags_it_was_asked_to() {
+fn tasks_get_propagated_and_managed_tags() {
     let tag = |key: &str, value: &str| Tag { key: key.into(), value: value.into() };
     let own = pb::Tag { key: Some("team".into()), value: Some("web".into()) };
     let rows = [

@@ -29,7 +29,7 @@ impl World {
 }
 
 #[test]
-fn tasks_on_a_lost_instance_are_replaced_and_left_alone() {
+fn tasks_on_a_lost_instance_are_replaced_but_not_stopped() {
     let mut world = World::new(6);
     world.come_to_rest();
     world.set_connected(1, false);
@@ -42,7 +42,7 @@ fn tasks_on_a_lost_instance_are_replaced_and_left_alone() {
 }
 
 #[test]
-fn what_is_too_many_is_stopped_once_the_returned_had_time_to_report() {
+fn surplus_tasks_stop_once_a_returned_agent_had_time_to_report() {
     let mut world = World::new(6);
     world.come_to_rest();
     world.set_connected(1, false);
@@ -59,7 +59,7 @@ fn what_is_too_many_is_stopped_once_the_returned_had_time_to_report() {
 }
 
 #[test]
-fn a_returned_task_that_is_dead_costs_no_living_one() {
+fn a_dead_task_on_a_returned_instance_stops_no_live_task() {
     let mut world = World::new(6);
     world.come_to_rest();
     world.set_connected(1, false);
@@ -80,7 +80,7 @@ fn a_returned_task_that_is_dead_costs_no_living_one() {
 }
 
 #[test]
-fn lost_tasks_of_a_deployment_are_kept_while_it_lives_and_stopped_after_it() {
+fn a_lost_task_is_stopped_only_after_its_deployment_ends() {
     let mut world = World::new(6);
     world.come_to_rest();
     let on_lost = world
@@ -100,7 +100,7 @@ fn lost_tasks_of_a_deployment_are_kept_while_it_lives_and_stopped_after_it() {
 }
 
 #[test]
-fn a_lost_task_counts_until_it_has_a_successor_and_again_when_it_is_back() {
+fn a_lost_task_counts_until_replaced_and_again_after_it_returns() {
     let mut world = World::new(6);
     world.come_to_rest();
     assert_eq!(world.shown(), (6, 0, 0));
@@ -117,7 +117,7 @@ fn a_lost_task_counts_until_it_has_a_successor_and_again_when_it_is_back() {
 }
 
 #[test]
-fn lost_tasks_without_a_place_for_successors_go_on_counting() {
+fn lost_tasks_keep_counting_while_replacements_cannot_be_placed() {
     let mut world = World::new(60);
     world.come_to_rest();
     world.lose(1);
@@ -133,7 +133,7 @@ fn lost_tasks_without_a_place_for_successors_go_on_counting() {
 }
 
 #[test]
-fn a_lost_task_that_has_a_successor_does_not_stand_in_for_one_that_crashes() {
+fn a_replaced_lost_task_is_not_counted_in_place_of_a_crashed_one() {
     let mut world = World::new(6);
     world.come_to_rest();
     world.lose(1);
@@ -155,7 +155,7 @@ fn a_lost_task_that_has_a_successor_does_not_stand_in_for_one_that_crashes() {
 }
 
 #[test]
-fn a_lost_task_that_no_service_wants_goes_on_counting() {
+fn a_lost_standalone_task_keeps_counting_as_running() {
     let mut world = World::new(0);
     let alone = task(99, 1, &definition("web", 1, 100, 100), "family:web");
     world.machine.must(Command::StartTasks(StartTasks { service: None, tasks: vec![alone.clone()] }));

@@ -144,7 +144,7 @@ fn roomy(desired: u32, items: Items<'_>) -> World {
 }
 
 #[test]
-fn every_count_has_the_division_of_the_strategy() {
+fn tasks_are_divided_by_the_strategy_at_every_desired_count() {
     let mut world = roomy(10, &[("a", 2, 1), ("b", 0, 3)]);
     assert_eq!(world.running_in(["a", "b"]), [4, 6]);
     for (desired, expected) in [(6, [3, 3]), (18, [6, 12]), (3, [3, 0]), (1, [1, 0]), (7, [4, 3])] {
@@ -177,7 +177,7 @@ fn a_full_provider_without_managed_scaling_neither_queues_nor_overflows() {
 }
 
 #[test]
-fn a_service_without_a_strategy_is_told_that_it_causes_no_scale_out() {
+fn an_event_warns_that_a_service_without_a_strategy_never_scales_out() {
     let mut world = World::provided(1, &[]);
     let listed = pb::Cluster { capacity_providers: vec!["fixed".into(), "a".into()], ..Default::default() };
     let cluster = crate::ecs::cluster::Cluster { spec: Wire::new(listed), ..crate::fixture::cluster() };
@@ -192,7 +192,7 @@ fn a_service_without_a_strategy_is_told_that_it_causes_no_scale_out() {
 }
 
 #[test]
-fn a_service_moves_between_providers_and_a_rollback_returns() {
+fn a_service_moves_between_providers_and_a_rollback_moves_it_back() {
     let mut world = roomy(2, &[]);
     world.switch_to(&[("a", 0, 1)]);
     world.come_to_rest();

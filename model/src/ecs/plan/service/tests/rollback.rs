@@ -31,7 +31,7 @@ impl World {
 }
 
 #[test]
-fn a_way_back_on_which_tasks_fail_as_well_is_a_failed_one() {
+fn a_rollback_whose_tasks_also_fail_is_marked_as_failed() {
     let mut world = World::with_breaker(2, true);
     let good = world.primary();
     world.deploy(|_| {});
@@ -50,7 +50,7 @@ fn a_way_back_on_which_tasks_fail_as_well_is_a_failed_one() {
 }
 
 #[test]
-fn there_may_be_nothing_to_go_back_to() {
+fn a_rollback_fails_without_an_earlier_revision() {
     let mut world = World::new(1);
     world.settle();
     let (key, id) = (world.service().key.clone(), world.record().id);

@@ -11,7 +11,7 @@ use crate::ecs::service::Rollout;
 use crate::ecs::task::{Health, TaskStatus};
 
 #[test]
-fn replaces_all_tasks_and_then_forgets_the_old_deployment() {
+fn replaces_all_tasks_and_then_removes_the_old_deployment() {
     let mut world = World::new(4);
     world.come_to_rest();
     let id = world.deploy(|_| {});
@@ -37,7 +37,7 @@ fn replaces_all_tasks_and_then_forgets_the_old_deployment() {
 }
 
 #[test]
-fn makes_room_first_where_the_ceiling_is_the_desired_count() {
+fn stops_old_tasks_first_when_the_maximum_is_100_percent() {
     let mut world = World::with(4, percent(50, 100));
     world.come_to_rest();
     world.deploy(|_| {});
@@ -53,7 +53,7 @@ fn makes_room_first_where_the_ceiling_is_the_desired_count() {
 }
 
 #[test]
-fn a_deployment_overtaken_by_another_leaves_nothing_behind() {
+fn a_superseded_deployment_leaves_no_tasks() {
     let mut world = World::new(3);
     world.deploy(|_| {});
     world.settle();
@@ -94,7 +94,7 @@ fn running_tasks_leave_a_draining_instance_once_they_are_replaced() {
 }
 
 #[test]
-fn running_tasks_leave_a_draining_instance_within_the_floor_if_there_is_no_room() {
+fn draining_stops_tasks_first_when_the_maximum_is_100_percent() {
     let mut world = World::with(6, percent(50, 100));
     world.come_to_rest();
     world.set_status(1, InstanceStatus::Draining);
@@ -143,7 +143,7 @@ fn a_task_may_fail_its_health_check_for_the_grace_period() {
 }
 
 #[test]
-fn with_a_health_check_only_its_verdict_counts() {
+fn a_task_with_a_health_check_is_healthy_only_once_it_passes() {
     let mut world = World::new(1);
     world.come_to_rest();
     world.deploy(|definition| definition.facts.containers[0].health_check = true);
@@ -164,7 +164,7 @@ fn with_a_health_check_only_its_verdict_counts() {
 }
 
 #[test]
-fn says_once_that_the_bounds_allow_nothing() {
+fn reports_once_that_the_percentages_block_a_deployment() {
     let mut world = World::with(2, percent(100, 100));
     world.come_to_rest();
     world.deploy(|_| {});
@@ -182,7 +182,7 @@ fn says_once_that_the_bounds_allow_nothing() {
 }
 
 #[test]
-fn a_task_that_ends_by_itself_is_replaced_once_it_is_stopped() {
+fn a_task_that_exits_is_replaced_only_once_it_is_stopped() {
     let mut world = World::new(1);
     world.come_to_rest();
     let task = world.wanted()[0].id;
@@ -196,7 +196,7 @@ fn a_task_that_ends_by_itself_is_replaced_once_it_is_stopped() {
 }
 
 #[test]
-fn a_deployment_has_its_base_whatever_the_one_before_it_has() {
+fn each_deployment_fills_the_provider_base_on_its_own() {
     let item = |(provider, base): (&str, i32)| pb::CapacityProviderStrategyItem {
         capacity_provider: Some(provider.to_owned()),
         base: Some(base),

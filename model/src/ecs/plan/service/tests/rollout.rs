@@ -63,7 +63,7 @@ impl World {
 }
 
 #[test]
-fn the_breaker_trips_at_its_threshold_and_goes_back_to_what_worked() {
+fn the_breaker_trips_at_its_threshold_and_rolls_back() {
     let mut world = World::with_breaker(2, true);
     let good = world.service().primary().expect("the service has a primary deployment").id;
     let before = world.of(good);
@@ -112,7 +112,7 @@ fn without_rollback_a_failed_deployment_starts_nothing_more_and_stops_nothing() 
 }
 
 #[test]
-fn a_crash_after_running_counts_as_well() {
+fn crashes_after_running_trip_the_breaker() {
     let mut world = World::with_breaker(1, true);
     let good = world.service().primary().expect("the service has a primary deployment").id;
     let bad = world.deploy(|_| {});
@@ -154,7 +154,7 @@ fn failing_health_checks_trip_the_breaker() {
 }
 
 #[test]
-fn a_healthy_task_makes_earlier_failures_forgotten_unless_that_is_off() {
+fn a_healthy_task_resets_the_failure_count_if_configured() {
     for (reset, expected) in [(true, 0), (false, 1)] {
         let mut world = World::new(2);
         world.configure(DeploymentSettings {
@@ -182,7 +182,7 @@ fn a_healthy_task_makes_earlier_failures_forgotten_unless_that_is_off() {
 }
 
 #[test]
-fn a_deployment_that_fits_nowhere_fails_after_a_while_and_recovers_without_breaker() {
+fn without_a_breaker_an_unplaceable_deployment_fails_and_can_recover() {
     let mut world = World::new(1);
     world.come_to_rest();
     let id = world.deploy(|next| next.facts.containers[0].memory_mib = 10_000);
@@ -200,7 +200,7 @@ fn a_deployment_that_fits_nowhere_fails_after_a_while_and_recovers_without_break
 }
 
 #[test]
-fn an_image_that_is_missing_fails_fast_without_breaker_too() {
+fn a_missing_image_fails_a_deployment_even_without_a_breaker() {
     let mut world = World::new(2);
     world.come_to_rest();
     let id = world.deploy(|_| {});
@@ -215,7 +215,7 @@ fn an_image_that_is_missing_fails_fast_without_breaker_too() {
 }
 
 #[test]
-fn early_success_is_success_before_all_tasks_are_there() {
+fn early_success_completes_a_deployment_before_all_tasks_run() {
     let mut world = World::new(4);
     world.come_to_rest();
     world.configure(DeploymentSettings {
@@ -236,7 +236,7 @@ fn early_success_is_success_before_all_tasks_are_there() {
 }
 
 #[test]
-fn a_deployment_is_stopped_with_or_without_a_way_back() {
+fn a_deployment_can_be_stopped_with_or_without_a_rollback() {
     for (kind, expected) in [
         (StopKind::RollBack, ServiceDeploymentStatus::RollbackSuccessful),
         (StopKind::Abort, ServiceDeploymentStatus::Stopped),
@@ -257,7 +257,7 @@ fn a_deployment_is_stopped_with_or_without_a_way_back() {
 }
 
 #[test]
-fn an_earlier_revision_comes_back_with_the_images_that_it_ran() {
+fn a_rollback_restores_the_image_digests_of_the_revision() {
     let mut world = World::new(1);
     world.come_to_rest();
     let first = world.service().primary().expect("the service has a primary deployment").clone();
@@ -277,7 +277,7 @@ fn an_earlier_revision_comes_back_with_the_images_that_it_ran() {
 }
 
 #[test]
-fn the_first_task_of_a_revision_decides_what_its_tag_means() {
+fn the_first_task_of_a_revision_pins_its_image_digest() {
     let mut world = World::new(1);
     world.come_to_rest();
     let container = berth_proto::ecs::v1::ContainerDefinition {
@@ -315,7 +315,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_deployment_ends_one_way_or_the_other_and_within_its_bounds(seed in any::<u64>()) {
+    fn every_deployment_terminates_and_stays_within_its_percentages(seed in any::<u64>()) {
         let mut dice = Dice::new(seed);
         let desired = 1 + dice.small(6);
         let rollback = dice.percent(60);

@@ -204,7 +204,7 @@ impl World {
 }
 
 #[test]
-fn rolling_back_the_first_canary_restores_every_listener_and_keeps_the_service_deployable() {
+fn a_first_canary_rollback_restores_listeners_and_allows_redeploying() {
     let mut world = World::exposed();
     world.without_outage(Action::Deploy(Some(CANARY)), 3);
     assert_eq!(world.shares(), [300, 300]);

@@ -168,7 +168,7 @@ fn hook(stages: &[Stage]) -> Hook {
 }
 
 #[test]
-fn ten_deployments_take_turns_with_the_groups_and_somebody_serves_all_the_time() {
+fn ten_deployments_alternate_target_groups_without_downtime() {
     let mut world = World::balanced(Steps::AtOnce);
     let mut groups = Vec::new();
     for round in 0..10 {
@@ -186,7 +186,7 @@ fn ten_deployments_take_turns_with_the_groups_and_somebody_serves_all_the_time()
 }
 
 #[test]
-fn a_canary_gets_its_share_for_its_time_and_then_everything() {
+fn a_canary_gets_its_share_for_the_pause_and_then_all_traffic() {
     let mut world = World::balanced(Steps::Canary { share: 50, pause: 5 * MINUTE });
     world.deploy(|_| {});
     world.serve(500);
@@ -212,7 +212,7 @@ fn a_canary_gets_its_share_for_its_time_and_then_everything() {
 }
 
 #[test]
-fn the_way_back_is_one_step_and_needs_no_new_task() {
+fn a_rollback_takes_one_step_and_needs_no_new_task() {
     let mut world = World::balanced(Steps::Linear { share: 300, pause: MINUTE });
     world.deploy(|_| {});
     world.serve(400);
@@ -238,7 +238,7 @@ fn the_way_back_is_one_step_and_needs_no_new_task() {
 }
 
 #[test]
-fn weights_that_somebody_changed_stop_the_next_step_until_they_are_put_back() {
+fn externally_changed_weights_pause_the_shift_until_restored() {
     let mut world = World::balanced(Steps::Linear { share: 500, pause: MINUTE });
     world.deploy(|_| {});
     world.serve(300);
@@ -265,7 +265,7 @@ fn weights_that_somebody_changed_stop_the_next_step_until_they_are_put_back() {
 }
 
 #[test]
-fn a_strategy_can_be_left_and_come_back_to() {
+fn a_service_can_switch_between_rolling_and_blue_green() {
     let mut world = World::balanced(Steps::AtOnce);
     let shifting = world.service().settings.shifting;
     world.deploy(|_| {});
@@ -282,7 +282,7 @@ fn a_strategy_can_be_left_and_come_back_to() {
 }
 
 #[test]
-fn a_deployment_that_takes_the_place_of_another_begins_from_who_has_the_traffic() {
+fn a_superseding_deployment_starts_from_the_serving_revision() {
     let mut world = World::balanced(Steps::Canary { share: 100, pause: MINUTE });
     world.deploy(|_| {});
     world.serve(200);
@@ -297,7 +297,7 @@ fn a_deployment_that_takes_the_place_of_another_begins_from_who_has_the_traffic(
 }
 
 #[test]
-fn hooks_hold_up_every_step() {
+fn hooks_pause_every_step_of_a_traffic_shift() {
     let mut world = World::balanced(Steps::Linear { share: 500, pause: Duration::ZERO });
     world.deploy(|_| {});
     world.serve(200);
@@ -340,7 +340,7 @@ fn hooks_hold_up_every_step() {
 }
 
 #[test]
-fn hooks_of_the_reconciliation_come_first_where_several_revisions_have_tasks() {
+fn reconcile_service_hooks_run_first_if_several_revisions_have_tasks() {
     let mut world = World::balanced(Steps::Canary { share: 100, pause: MINUTE });
     let shifting = world.service().settings.shifting;
     world.strategy(shifting, vec![hook(&[Stage::ReconcileService])]);
@@ -367,7 +367,7 @@ fn hooks_of_the_reconciliation_come_first_where_several_revisions_have_tasks() {
 }
 
 #[test]
-fn a_divided_rule_fails_a_deployment_when_neither_group_has_tasks() {
+fn a_split_rule_fails_a_deployment_when_neither_group_has_tasks() {
     let mut world = World::balanced(Steps::AtOnce);
     world.divide(300);
     let refused = world.deploy(|_| {});

@@ -52,7 +52,7 @@ fn tasks_of(world: &World, id: DeploymentId) -> usize {
 }
 
 #[test]
-fn each_task_set_is_kept_at_its_share_and_says_when_it_is_stable() {
+fn each_task_set_keeps_its_share_and_reports_when_stable() {
     let mut world = world(3);
     let blue = add(&mut world, 1, 100);
     let green = add(&mut world, 2, 50);
@@ -75,7 +75,7 @@ fn each_task_set_is_kept_at_its_share_and_says_when_it_is_stable() {
 }
 
 #[test]
-fn the_primary_one_lends_its_definition_and_a_deleted_one_goes_when_it_is_empty() {
+fn promoting_sets_the_definition_and_deleting_waits_for_the_tasks() {
     let mut world = world(2);
     let blue = add(&mut world, 1, 100);
     let green = add(&mut world, 2, 100);

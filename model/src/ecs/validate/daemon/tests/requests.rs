@@ -50,7 +50,7 @@ fn rejects_invalid_daemons() {
 }
 
 #[test]
-fn only_the_same_request_with_a_token_may_be_repeated() {
+fn only_an_identical_create_with_a_client_token_is_idempotent() {
     let mut world = World::new(&[]);
     assert!(world.create(json!({"clientToken": "t"})).unwrap());
     world.update(json!({})).unwrap();
@@ -61,7 +61,7 @@ fn only_the_same_request_with_a_token_may_be_repeated() {
 }
 
 #[test]
-fn daemons_and_their_history_are_limited_and_come_in_pages() {
+fn daemons_and_their_history_are_limited_and_paginated() {
     let mut world = World::new(&[]);
     world.create(json!({})).unwrap();
     for number in 1..DAEMONS_PER_CLUSTER {

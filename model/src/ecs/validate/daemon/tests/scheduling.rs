@@ -27,7 +27,7 @@ impl World {
 }
 
 #[test]
-fn runs_on_the_hosts_of_its_providers_until_it_is_deleted() {
+fn a_daemon_runs_on_its_providers_hosts_until_it_is_deleted() {
     let mut world = World::new(&["a", "b", "a"]);
     let tags = json!([{"key": "team", "value": "ops"}]);
     world.create(json!({"tags": tags, "propagateTags": "DAEMON", "enableECSManagedTags": true})).unwrap();

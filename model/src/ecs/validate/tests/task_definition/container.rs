@@ -6,7 +6,7 @@ use super::{check, container, containers};
 use crate::validate::tests::world::with;
 
 #[test]
-fn containers_depend_on_what_is_there() {
+fn container_dependencies_must_exist_and_have_no_cycle() {
     let sidecar = |change: Json| {
         let side = with(&json!({"name": "side", "essential": false}), change);
         |depends: Json| containers(vec![json!({"dependsOn": depends}), side])
@@ -54,7 +54,7 @@ fn containers_depend_on_what_is_there() {
 }
 
 #[test]
-fn containers_ask_the_kernel_for_what_there_is() {
+fn invalid_linux_parameters_are_rejected() {
     let linux = |parameters: Json| container(json!({ "linuxParameters": parameters }));
     let tmpfs = |option: &str| {
         linux(json!({"tmpfs": [{"containerPath": "/t", "size": 1, "mountOptions": [option]}]}))
@@ -76,7 +76,7 @@ fn containers_ask_the_kernel_for_what_there_is() {
 }
 
 #[test]
-fn containers_keep_to_the_ranges() {
+fn container_settings_must_be_within_their_limits() {
     let health =
         |change: Json| container(json!({"healthCheck": with(&json!({"command": ["CMD", "true"]}), change)}));
     let web = |problem: &str| format!("Invalid setting for container 'web'. {problem}");

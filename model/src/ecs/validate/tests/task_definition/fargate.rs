@@ -6,7 +6,7 @@ use super::{check, container, ec2, fargate};
 use crate::validate::tests::world::{World, verdict, with};
 
 #[test]
-fn fargate_refuses_what_it_does_not_have() {
+fn fargate_definitions_reject_unsupported_settings() {
     let with_container = |change: Json| {
         let mut definition = fargate();
         definition["containerDefinitions"][0] = with(&definition["containerDefinitions"][0], change);
@@ -105,7 +105,7 @@ fn fargate_refuses_what_it_does_not_have() {
 }
 
 #[test]
-fn the_whole_keeps_to_its_limits() {
+fn a_task_definition_must_be_within_its_overall_limits() {
     let tags = |count: usize| {
         let tags: Vec<Json> = (0..count).map(|at| json!({"key": format!("k{at}"), "value": ""})).collect();
         with(&ec2(), json!({"tags": tags}))

@@ -6,7 +6,7 @@ use super::{check, container, ec2};
 use crate::validate::tests::world::with;
 
 #[test]
-fn networks_allow_what_their_mode_allows() {
+fn ports_and_network_settings_must_match_the_network_mode() {
     let ports = |mode: &str, mappings: Json| {
         with(&container(json!({"portMappings": mappings})), json!({"networkMode": mode}))
     };

@@ -131,7 +131,7 @@ fn a_group_that_cannot_grow_deploys_within_the_percentages() {
 }
 
 #[test]
-fn a_newer_deployment_dismisses_the_waiting_tasks_of_the_one_before() {
+fn a_new_deployment_stops_the_waiting_tasks_of_the_previous_one() {
     let mut world = World::provided(2, A);
     world.pass();
     let new = world.switch_to(&[("b", 0, 1)]);
@@ -186,7 +186,7 @@ fn a_task_fails_after_its_waiting_time_and_counts_for_the_circuit_breaker() {
 }
 
 #[test]
-fn a_failed_deployment_stops_asking_for_hosts() {
+fn a_failed_deployment_stops_requesting_hosts() {
     let breaker =
         CircuitBreaker { rollback: false, reset_on_healthy_task: true, threshold: Threshold::Count(1) };
     let mut world = World::provided_with(1, A, |service| service.settings.breaker = Some(breaker));
@@ -272,7 +272,7 @@ fn the_task_of_a_hook_waits_for_a_host_of_the_provider() {
 }
 
 #[test]
-fn fargate_tasks_wait_for_one_backing_group_also_of_another_cluster() {
+fn fargate_tasks_wait_for_one_backing_group_even_in_another_cluster() {
     let mut world =
         World::provided_with(2, &[("FARGATE_SPOT", 0, 1)], |service| service.placement = fargate::rules());
     world.pass();

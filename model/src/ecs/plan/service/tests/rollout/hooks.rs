@@ -73,7 +73,7 @@ fn a_migration_gates_the_first_task_of_a_deployment() {
 }
 
 #[test]
-fn a_migration_that_fails_ends_the_deployment_before_it_began() {
+fn a_failed_migration_rolls_back_before_any_task_starts() {
     let mut world = World::new(2);
     world.come_to_rest();
     let old = world.service().primary().expect("the service has a primary deployment").id;
@@ -107,7 +107,7 @@ fn a_migration_is_stopped_when_another_deployment_takes_over() {
 }
 
 #[test]
-fn a_pause_after_scale_up_keeps_the_old_tasks_until_it_is_over() {
+fn a_pause_after_scale_up_keeps_the_old_tasks_until_continued() {
     let mut world = World::new(2);
     world.come_to_rest();
     let old = world.service().primary().expect("the service has a primary deployment").id;
@@ -135,7 +135,7 @@ fn a_pause_after_scale_up_keeps_the_old_tasks_until_it_is_over() {
 }
 
 #[test]
-fn a_hook_that_takes_too_long_does_what_it_was_told_to() {
+fn a_timed_out_hook_applies_its_timeout_action() {
     for (action, expected) in [
         (HookAction::Continue, ServiceDeploymentStatus::Successful),
         (HookAction::RollBack, ServiceDeploymentStatus::RollbackSuccessful),
