@@ -23,8 +23,6 @@ NO_PASSWORDS = "Always fails with `NoSuchEntity`, because users have no password
 NO_SCANNER = "Always fails, because no scanner is configured"
 LIMITED = {
     "autoscaling.DescribeLifecycleHooks": EMPTY,
-    "autoscaling.DescribeLoadBalancerTargetGroups": EMPTY,
-    "autoscaling.DescribeLoadBalancers": EMPTY,
     "autoscaling.DescribeNotificationConfigurations": EMPTY,
     "autoscaling.DescribeTrafficSources": EMPTY,
     "autoscaling.DescribeWarmPool": EMPTY,
