@@ -1,4 +1,4 @@
-//! Hosts on which one component hangs or is down while the others run.
+//! Tests of hosts on which one component hangs or is down while the others keep running.
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::NetworkMode;
@@ -135,7 +135,7 @@ async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
         daemon.spawn(&Place::Here).unwrap();
         daemon.ready().await.unwrap();
         let mut message = [0; 64];
-        // Those sent during start-up were not preceded by a probe.
+        // Discard the notifications sent during startup, because no liveness probe preceded them.
         while socket.try_recv(&mut message).is_ok() {}
         for _ in 0..3 {
             let length = tokio::time::timeout(SOON, socket.recv(&mut message)).await.unwrap().unwrap();

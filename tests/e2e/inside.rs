@@ -1,6 +1,7 @@
-//! What a container finds out from inside: metadata, stats, credentials, protection of its task.
+//! Tests of the task endpoint, called from inside a container: metadata, stats, credentials and task protection.
 //!
-//! A test that calls the task endpoint has a host of its own, because the agents of one host compete for its port.
+//! Each test that calls the task endpoint uses a separate host, because agents on the same host compete for the
+//! endpoint's port.
 
 use anyhow::{Context as _, ensure};
 use berth_process::clock::Clock;
@@ -24,7 +25,7 @@ use super::{SOON, deploy};
 
 const METADATA: &str = "ECS_CONTAINER_METADATA_URI_V4";
 
-/// The only task of a service, running.
+/// Returns the service's only task, which must be running.
 async fn task_of(fleet: &Fleet, service: &str) -> ecs::Task {
     fleet.running(service, 1).await.expect("it runs").remove(0)
 }
@@ -79,7 +80,7 @@ async fn a_container_learns_who_it_is_and_what_it_uses() {
     let of_task = metadata(&fleet, &task, "/task/stats").await;
     assert!(of_task[&running.id]["cpu_stats"].is_object(), "{of_task}");
 
-    // The same address after a restart of the agent, for what was started before it.
+    // After an agent restart, containers that were already running can still use the same metadata URI.
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
     let endpoint = fleet.endpoint(&task).unwrap();
@@ -101,7 +102,7 @@ async fn what_a_task_uses_is_known_for_as_long_as_its_host_is() {
     if !require_docker() {
         return;
     }
-    // The agent's session is with one of three: whichever is asked finds it.
+    // The agent is connected to one of three controllers. A usage query must work through any of them.
     let fleet = Fleet::builder().agents(1).start().await;
     fleet.register("web", "1", &[("MEMORY_HOG_MIB", "20")]).await.unwrap();
     fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Hosts join with a token and get their own credential, which is renewed and can be revoked.
+//! Tests that hosts join with a token and get their own credential, which is renewed and can be revoked.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ mod confinement;
 
 const WRITE_ONLY: [&str; 2] = ["--start", "none"];
 
-/// Ends the processes that `berth join` started in a directory.
+/// A guard that, when dropped, stops the processes that `berth join` started in this directory.
 struct Background(PathBuf);
 
 impl Drop for Background {
@@ -33,7 +33,7 @@ async fn host(fleet: &Fleet, id: &str) -> Result<Value> {
     found.cloned().ok_or_else(|| anyhow::anyhow!("{id} is not in {listed}"))
 }
 
-/// Waits for a renewal after this call.
+/// Waits until the host's key is next renewed and its agent is connected.
 async fn renewal(fleet: &Fleet, id: &str) {
     let before = host(fleet, id).await.expect("the request succeeds")["renewedAt"].clone();
     until("the key is renewed", SOON, async || {
@@ -62,7 +62,7 @@ async fn a_token_is_limited_by_its_pin_secret_uses_and_lifetime() {
     assert_fails(fleet.join_host(&changed(6, format!("{token}x")), "a", &WRITE_ONLY).await, "is not valid");
 
     let first = fleet.join_host(&command, "a", &WRITE_ONLY).await.unwrap();
-    // As after a join that was interrupted before it wrote anything but its keys.
+    // Simulate a join that was interrupted after it had written only its keys.
     std::fs::remove_file(fleet.scratch("a").join("agent.json")).unwrap();
     assert_eq!(fleet.join_host(&command, "a", &WRITE_ONLY).await.unwrap(), first);
     assert!(!fleet.scratch("a").join("proxy.json").exists());

@@ -1,4 +1,4 @@
-//! What containers write, sent to an OpenTelemetry collector beside the controllers.
+//! Tests of shipping container logs to an OpenTelemetry collector in addition to the controllers.
 
 use anyhow::ensure;
 use berth_proto::ecs::v1 as ecs;
@@ -17,7 +17,7 @@ const OPTIONS: [(&str, &str); 4] = [
     ("awslogs-stream-prefix", "s"),
 ];
 
-/// What an agent says once when its collector cannot be reached.
+/// The message that an agent logs once when its collector is unreachable.
 const AWAY: &str = "the log collector is unavailable";
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
@@ -25,7 +25,7 @@ async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     fleet.register_logged(family, environment, driver, &OPTIONS).await.expect("register");
 }
 
-/// `line 1` to `line N`, each in its place.
+/// Checks that the numbered lines are exactly `line 1` to `line {count}`, in order.
 fn ensure_lines<'a>(lines: impl Iterator<Item = &'a str>, count: usize) -> anyhow::Result<()> {
     let lines: Vec<&str> = lines.filter(|line| line.starts_with("line ")).collect();
     ensure!(lines.len() == count, "{} lines, the last {:?}", lines.len(), lines.last());
@@ -39,7 +39,8 @@ fn texts(lines: &[Line]) -> impl Iterator<Item = &str> {
     lines.iter().map(|line| line.text.as_str())
 }
 
-/// The test application prints a line for each SIGTERM that it ignores.
+/// Makes the container log a line by sending it a SIGTERM, which it ignores. Waits until the collector has received
+/// `times` such lines in total.
 async fn make_it_write(fleet: &Fleet, collector: &Collector, times: usize) {
     let id = fleet.containers(0).expect("the engine answers").remove(0).id;
     fleet.engine(0).docker(&["kill", "--signal", "TERM", &id]).expect("it runs");
@@ -72,7 +73,7 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
         .start()
         .await;
     fleet.allow(AWAY);
-    // Full in the middle of the log.
+    // Make the collector stop accepting lines part-way through the log.
     collector.take_at_most(Some(LINES / 5));
     register(&fleet, "web", &[("LOG_LINES", "50000"), ("IGNORE_TERM", "1")]).await;
     let task = fleet.start_task_on("web", 0).await.expect("started");
@@ -93,7 +94,7 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
     .await;
     ensure_resource(&fleet, &task, &collector.lines("web")[0]);
 
-    // An agent that comes back goes on where the one before was: what is older than a second is not sent again.
+    // A restarted agent resumes from its previous position: it does not resend lines that are more than a second old.
     make_it_write(&fleet, &collector, 1).await;
     fleet.stop(Member::Agent(0)).await;
     let before = collector.all_lines("web").len();
@@ -160,7 +161,7 @@ async fn a_collector_that_is_never_there_holds_up_neither_the_archive_nor_the_en
     let mut fleet = Fleet::builder()
         .controllers(1)
         .agents(1)
-        // Nobody may listen there.
+        // Port 1 is privileged, so nothing should be listening on it.
         .agent_flag("--log-collector=http://127.0.0.1:1")
         .agent_flag("--container-cleanup-wait=1s")
         .start()

@@ -1,4 +1,5 @@
-//! The log drivers inside the engine: each gets the options of the definition, and what a container writes arrives where they say.
+//! Tests of Docker's built-in log drivers: each driver gets the task definition's options, and delivers container
+//! output to the configured destination.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
 use std::net::{TcpStream, UdpSocket};
@@ -27,7 +28,7 @@ async fn run(fleet: &Fleet, driver: ecs::LogDriver, options: &[(&str, &str)]) ->
     fleet.start_task_on(&name, 0).await.expect("started")
 }
 
-/// Somebody who speaks to a listener, within a time.
+/// Accepts a connection within `SOON`, and returns it as a blocking stream with a read timeout.
 async fn accept(listener: &TcpListener) -> TcpStream {
     let (stream, _) = timeout(SOON, listener.accept()).await.expect("somebody comes").expect("and is met");
     let stream = stream.into_std().expect("nothing was read yet");
@@ -36,7 +37,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
     stream
 }
 
-/// A socket that the engine can send log lines to.
+/// Binds a UDP socket that Docker can send log lines to. Returns the socket and its `udp://` address.
 pub(crate) fn datagrams() -> (UdpSocket, String) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(SOON)).expect("a socket takes a timeout");
@@ -44,7 +45,7 @@ pub(crate) fn datagrams() -> (UdpSocket, String) {
     (socket, address)
 }
 
-/// What comes next. A signal ends a wait that has a timeout, and means nothing here.
+/// Returns the next UDP packet. Retries if a signal interrupts the read, which can happen on a socket with a timeout.
 pub(crate) fn receive(socket: &UdpSocket) -> Vec<u8> {
     let mut buffer = vec![0; 16 << 10];
     let length = loop {
@@ -138,7 +139,7 @@ async fn a_line_arrives_at_fluentd() {
     let address = listener.local_addr().expect("it has one").to_string();
     let fleet = fleet().await;
     run(&fleet, ecs::LogDriver::Fluentd, &[("fluentd-address", &address), ("tag", "berth-test")]).await;
-    // Forward protocol: the tag, the time, the record, options.
+    // A message of Fluentd's Forward protocol is an array of tag, time, record and options.
     let message: Value = rmp_serde::from_read(accept(&listener).await).expect("MessagePack comes");
     assert_eq!(message[0], "berth-test", "{message}");
     assert_eq!(message[2]["log"], "line 1", "{message}");
@@ -146,7 +147,7 @@ async fn a_line_arrives_at_fluentd() {
     fleet.finish().await;
 }
 
-/// Whether this machine has a journal decides which of both is seen.
+/// The expected outcome depends on whether the test machine runs journald.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_line_arrives_in_the_journal_or_the_task_says_that_there_is_none() {
     if !require_docker() {

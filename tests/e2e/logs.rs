@@ -1,4 +1,5 @@
-//! What containers write, kept by the controllers: live, after the end, and while others fail.
+//! Tests of container logs stored by the controllers: while the task runs, after it stops, and while agents or
+//! controllers fail.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use berth_tests::harness::wait::{throughout, until};
 use super::log_drivers::{datagrams, receive};
 use super::{LATER, SOON};
 
-/// Where the logs here go.
+/// The `awslogs` options that the tests in this file use.
 const OPTIONS: [(&str, &str); 4] = [
     ("awslogs-group", "/ecs/test"),
     ("awslogs-region", "us-east-1"),
@@ -21,7 +22,8 @@ const OPTIONS: [(&str, &str); 4] = [
     ("awslogs-stream-prefix", "s"),
 ];
 
-/// What a debug build of the agent may take, with its buffers full. Unbounded, a storm is at this within seconds.
+/// The memory limit for a debug build of the agent with full log buffers. With unbounded buffers, a log flood would
+/// exceed it within seconds.
 const AGENT_KIB: u64 = 300 << 10;
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
@@ -29,7 +31,7 @@ async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     fleet.register_logged(family, environment, driver, &OPTIONS).await.expect("register");
 }
 
-/// `line 1` to `line N`, each once and in this order, before whatever else there is.
+/// Checks that the log contains `line 1` to `line {count}`, each once and in order. Other lines are ignored.
 fn ensure_lines(log: &str, count: usize) -> anyhow::Result<()> {
     let lines: Vec<&str> = log.lines().filter(|line| line.starts_with("line ")).collect();
     ensure!(lines.len() == count, "{} lines, the last {:?}", lines.len(), lines.last());
@@ -71,7 +73,7 @@ async fn a_log_is_whole_though_agent_and_leader_are_killed_and_the_host_is_gone(
     })
     .await;
     fleet.kill(Member::Agent(0));
-    // Another one than before: the controller that was away has a part of it at most.
+    // Restart the old leader, which has at most part of the log, and then kill a different controller.
     fleet.start(Member::Controller(leader)).await;
     let other = (leader + 1) % 3;
     until("a leader is there", SOON, async || fleet.find_leader().await.map(drop)).await;
@@ -99,14 +101,14 @@ async fn a_controller_that_replaces_another_has_what_was_written_before_it_came(
         Ok(())
     })
     .await;
-    // Two know of the log, the third does not.
+    // Only controllers 0 and 1 will store the task's log.
     fleet.kill(Member::Controller(2));
     let task = until("a task starts", LATER, async || fleet.start_task_on("web", 0).await).await;
     let id = id_of(&task).to_owned();
     let log_is_there = async |fleet: &Fleet| ensure_lines(&fleet.berth(&["logs", &id]).await?, LINES);
     until("all of the log is there", LATER, async || log_is_there(&fleet).await).await;
     fleet.start(Member::Controller(2)).await;
-    // One of the two is lost with its disk, and another takes its place.
+    // Lose one of the two controllers that store the log permanently, and replace it with a new controller.
     fleet.kill(Member::Controller(0));
     let lost = fleet.controller_address(0).to_owned();
     until("the lost one is taken out", LATER, async || {
@@ -120,11 +122,11 @@ async fn a_controller_that_replaces_another_has_what_was_written_before_it_came(
     fleet.start(Member::Controller(3)).await;
     until("the new one has copied what there is", LATER, async || {
         ensure!(is_whole(&fleet, 3).await?, "it has not");
-        // Until it votes, the next loss would cost the quorum.
+        // Until the new controller is a voter, losing another controller would lose the quorum.
         super::recovery::voters(&fleet, 3).await
     })
     .await;
-    // The other one as well.
+    // Kill the other controller that originally stored the log.
     fleet.kill(Member::Controller(1));
     until("nothing is lost", LATER, async || log_is_there(&fleet).await).await;
     fleet.allow_disturbance();
@@ -145,7 +147,8 @@ async fn a_container_in_non_blocking_mode_goes_on_and_what_is_missing_is_told() 
     loses_lines(&[("mode", "non-blocking"), ("max-buffer-size", "1m")]).await;
 }
 
-/// Starts a task that writes without end, and takes the controller away: however quick the machine is, nobody keeps up.
+/// Starts a task that logs endlessly, then kills the controller, so that a backlog builds up however fast the machine
+/// is. Returns the task id.
 async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
     let id = id_of(&fleet.start_task_on(family, 0).await.expect("started")).to_owned();
     until("it writes", SOON, async || {
@@ -157,13 +160,14 @@ async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
     id
 }
 
-/// Such a task goes on, its agent holds no more of it than it may, and its log says that lines are missing.
+/// Checks that a task that floods its log keeps running, that the agent's memory stays bounded, and that the log
+/// reports the dropped lines.
 async fn loses_lines(options: &[(&str, &str)]) {
     if !require_docker() {
         return;
     }
     let mut fleet = Fleet::builder().controllers(1).agents(1).start().await;
-    // Buffers are counted in bytes, and work in lines.
+    // Use long lines: buffers are limited in bytes, but the processing cost is per line.
     let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
     let options = [&OPTIONS[..], options].concat();
     fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
@@ -197,7 +201,8 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
         return;
     }
     let builder = Fleet::builder().controllers(1).agents(1);
-    // Enough for what a busy machine lets it write between its resumption and its end, when nothing pauses it any more.
+    // The spool must hold everything that the container writes on a busy machine between being resumed and exiting,
+    // because it is not paused again in that time.
     let mut fleet = builder.agent_flag("--log-spool-mib=128").start().await;
     fleet.allow("pausing a container in blocking mode");
     let driver = ecs::LogDriver::Awslogs;
@@ -206,7 +211,7 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
     fleet.register_logged("blocking", &lines, driver, &options).await.expect("register");
     let waits = storm_unheard(&mut fleet, "blocking").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
-    // Nobody is there to resume it, and nobody does.
+    // Restarting the killed agent must not resume the container, because there is still no controller to take its log.
     fleet.kill(Member::Agent(0));
     fleet.start(Member::Agent(0)).await;
     throughout("it stays paused", STAYS, async || ensure_paused(&fleet, 1)).await;
@@ -236,7 +241,7 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
     let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
     fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
-    // With a controller to deliver to, the agent may keep up and never pause the container.
+    // Kill the controller, because the agent might otherwise ship the log fast enough and never pause the container.
     let id = storm_unheard(&mut fleet, "storm").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     fleet.stop(Member::Agent(0)).await;
@@ -255,7 +260,7 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
     fleet.finish().await;
 }
 
-/// So long nothing changes while no controller is there.
+/// How long the test checks that a container stays paused while no controller is running.
 const STAYS: Duration = Duration::from_secs(3);
 
 fn ensure_paused(fleet: &Fleet, expected: usize) -> anyhow::Result<()> {
@@ -283,7 +288,8 @@ async fn other_drivers_get_their_options_and_unknown_ones_are_refused() {
         let text = String::from_utf8_lossy(&received);
         assert!(text.contains(wanted) && received.len() > 10, "{name}: {text}");
     }
-    // This engine has no such driver: ECS's own reason for it.
+    // `awsfirelens` is not a Docker log driver. Without a log router container, the definition is rejected with ECS's
+    // error message.
     let driver = ecs::LogDriver::Awsfirelens;
     let refused = fleet.register_logged("fire", &lines, driver, &[]).await.expect_err("no router");
     assert!(format!("{refused:#}").contains("firelens"), "{refused:#}");

@@ -1,7 +1,7 @@
 //! End-to-end tests: real processes, real containers, real faults.
 //!
-//! One file for each part of a cluster's life. Every test makes a fleet of its own and ends with
-//! [`Fleet::finish`](berth_tests::harness::fleet::Fleet::finish), which reads the logs.
+//! Each file covers one area of Berth. Every test starts a separate fleet and ends with
+//! [`Fleet::finish`](berth_tests::harness::fleet::Fleet::finish), which checks the fleet's logs.
 #![forbid(unsafe_code)]
 
 mod agents;
@@ -69,9 +69,9 @@ use std::time::Duration;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
 use berth_tests::harness::wait::until;
 
-/// Long enough for anything that only has to happen at all, on two busy cores.
+/// The timeout for conditions that only have to hold eventually. It is long enough for two busy cores.
 const SOON: Duration = Duration::from_secs(60);
-/// For what waits for a timeout of ten seconds first.
+/// The timeout for conditions that first have to wait out one of Berth's ten-second timeouts.
 const LATER: Duration = Duration::from_secs(120);
 
 /// Registers `family` with the test application, creates its service and waits until `count` tasks run.

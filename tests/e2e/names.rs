@@ -1,4 +1,5 @@
-//! Services find each other by name, and calls between them go on when a host, a proxy or an agent does not.
+//! Tests that services find each other by name, and that calls between them survive the failure of a host, a proxy or
+//! an agent.
 
 use std::path::Path;
 
@@ -15,10 +16,10 @@ use super::{LATER, SOON};
 
 const CLIENT: &str = "e2e/names/ask.c";
 
-/// The resolver of musl asks again after 2.5 seconds: a lookup that took as long was lost.
+/// The duration above which a DNS query is assumed to have been lost. musl's resolver retries after 2.5 seconds.
 const LOST_MS: u64 = 2_000;
 
-/// A running task of a family, on the host of an agent.
+/// Registers `family`, starts a task on the given agent's host, and waits until it runs.
 async fn start(fleet: &Fleet, family: &str, mode: NetworkMode, agent: usize, groups: &[&str]) -> Task {
     fleet.register_named(family, mode).await.expect("register");
     let started = match mode {
@@ -34,7 +35,7 @@ async fn start(fleet: &Fleet, family: &str, mode: NetworkMode, agent: usize, gro
     .await
 }
 
-/// A service that meets others in the namespace `shop`. Its tasks have addresses of their own.
+/// Creates an `awsvpc` service that uses Service Connect in the namespace `shop`, and waits until its tasks run.
 async fn serve(fleet: &Fleet, family: &str, count: i32, groups: &[&str]) {
     fleet.register_named(family, NetworkMode::Awsvpc).await.expect("register");
     fleet.create_named(family, count, Some(groups)).await.expect("create");
@@ -48,7 +49,8 @@ fn answers(fleet: &Fleet, task: &Task, client: &Path, name: &str) -> Result<()> 
     Ok(())
 }
 
-/// Whether programs of glibc, Java and Go find the same, each with a resolver of its own. That of musl is asked by the client above.
+/// Checks that the resolvers of glibc, Java and Go all resolve the service's name. The C test client (`CLIENT`) covers
+/// musl's resolver.
 fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
     let found = fleet.run_beside(task, &["getent", "ahostsv4", "api.shop"])?;
     let address = found.split_whitespace().next().context("an address")?;
@@ -57,7 +59,8 @@ fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
         let found = fleet.run_beside(task, &["java", program, "api", "api.shop"])?;
         ensure!(found.split_whitespace().eq([address, address]), "Java finds {found}, and glibc {address}");
     }
-    // Docker's client is written in Go. Nobody there is an engine; of a name that is not found it says so.
+    // The Docker CLI exercises Go's resolver. No daemon listens on that port, so it prints "Cannot connect" if the name
+    // resolves, and a different error if it does not.
     for name in ["api", "api.shop"] {
         let host = format!("tcp://{name}:9");
         let said = fleet.run_beside(task, &["docker", "--host", &host, "info"]).expect_err("no engine");
@@ -105,7 +108,7 @@ async fn a_name_has_an_answer_for_every_task_and_throughout_a_deployment() {
         assert!(seen.times > 20 && seen.failures == 0, "{seen:?} {said}");
     }
 
-    // Nobody on the host of the clients but the engine and what runs in it.
+    // Stop the agent on the clients' host. Docker and its containers keep running.
     fleet.stop(Member::Agent(0)).await;
     for task in &clients {
         answers(&fleet, task, &client, "api").expect("names outlive the agent");
@@ -135,7 +138,8 @@ async fn no_call_between_services_fails_when_a_host_dies() {
     let rule = ["authorize", "back", "--ingress", "--protocol", "tcp", "--port", "8080", "--from", "front"];
     fleet.berth(&[&["security-group"], rule.as_slice()].concat()).await.expect("authorize");
     let friend = start(&fleet, "friend", NetworkMode::Awsvpc, 0, &["front"]).await;
-    // Whoever is near gets what it can: the others are to be far.
+    // Proxies prefer targets in their own zone. Drain the client's host so that the services are placed on the other
+    // hosts.
     fleet.set_instance_status(0, ContainerInstanceStatus::Draining).await.expect("draining");
     serve(&fleet, "api", 2, &[]).await;
     serve(&fleet, "back", 1, &["back"]).await;
@@ -171,7 +175,7 @@ async fn no_call_between_services_fails_when_a_host_dies() {
     answers(&fleet, &task, &client, "api").expect("others need none there");
     proxies.insert(vault, fleet.start_proxy_beside(vault).await.expect("a proxy"));
 
-    // Each asks 25 times a second.
+    // Each client sends 25 requests per second.
     let asking = (0..8).map(|_| fleet.keep_asking(&task, &client, "api").expect("asked"));
     let asking: Vec<_> = asking.collect();
     let blue_green = DeploymentConfiguration {

@@ -1,4 +1,4 @@
-//! Where tasks go.
+//! Tests of task placement across availability zones.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ async fn fills_zones_of_different_sizes_as_evenly_as_they_allow() {
     if !require_docker() {
         return;
     }
-    // Two instances in zone a, one in b: zones count, not instances.
+    // Two instances are in zone `a` and one is in `b`. Tasks must be spread by zone, not by instance.
     let fleet = Fleet::builder().controllers(1).agents(3).zones(&["a", "a", "b"]).start().await;
     deploy(&fleet, "web", 4).await;
     let tasks = fleet.running("web", 4).await.unwrap();

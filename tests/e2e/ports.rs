@@ -1,4 +1,4 @@
-//! Ports of a host that are chosen for tasks.
+//! Tests of dynamically allocated host port ranges.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::SOON;
 
 const METADATA: &str = "ECS_CONTAINER_METADATA_URI_V4";
-/// Listens on a port until it is killed.
+/// A Python script that occupies a port, by listening on it in the background until it is killed.
 const OCCUPY: &str = "
 import os, socket, sys
 server = socket.create_server(('127.0.0.1', int(sys.argv[1])))
@@ -35,7 +35,8 @@ async fn start(fleet: &Fleet) -> ecs::Task {
     .await
 }
 
-/// The first and the last port on the host of a container's only range.
+/// Returns the first and last host port of the container's only port range. `inside` is the expected container port
+/// range.
 fn host_range(task: &ecs::Task, container: &str, inside: &str) -> Result<(u16, u16)> {
     let found = task.containers.iter().find(|one| one.name() == container).context("it is there")?;
     let [binding] = &found.network_bindings[..] else { anyhow::bail!("{:?}", found.network_bindings) };
@@ -57,7 +58,7 @@ async fn tasks_of_one_definition_have_ranges_of_their_own_on_one_host() {
     let host = Member::Agent(0);
     let dynamic = fleet.on_host(host, &["cat", "/proc/sys/net/ipv4/ip_local_port_range"]).unwrap();
     let lowest: u16 = dynamic.split_whitespace().next().unwrap().parse().unwrap();
-    // In the way of the first range that could be chosen.
+    // Occupy a port inside the first range that the agent could choose.
     let occupied = lowest + 5;
     fleet.on_host(host, &["python3", "-c", OCCUPY, &occupied.to_string()]).unwrap();
 
@@ -86,7 +87,7 @@ async fn tasks_of_one_definition_have_ranges_of_their_own_on_one_host() {
         assert!(shown.contains(&format!("{}-{}->8080-8089", first.0, first.1)), "{shown}");
     }
 
-    // An agent that comes back knows the ranges from the containers, and chooses others for what comes.
+    // A restarted agent recovers the ranges in use from the containers, and allocates different ranges to new tasks.
     fleet.kill(host);
     fleet.start(host).await;
     until("the instance is back", SOON, async || {

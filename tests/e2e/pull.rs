@@ -1,4 +1,4 @@
-//! Hosts pull from the built-in registry without any set-up.
+//! Tests that hosts pull images from the built-in registry without any configuration.
 #![expect(clippy::unwrap_used, reason = "these functions are the steps of one test")]
 
 use std::net::SocketAddr;
@@ -23,11 +23,12 @@ const WEB: &str = "000000000000.dkr.ecr.us-east-1.amazonaws.com/shop/web";
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const HOST: Member = Member::Agent(0);
 
-/// A developer's machine: the AWS CLI, and an engine that no agent uses.
+/// A simulated developer machine, with the AWS CLI and a Docker daemon that no agent uses.
 struct Laptop {
     aws: PathBuf,
     environment: Vec<(&'static str, String)>,
-    /// A loopback port that forwards to the AWS port, because Docker accepts plain HTTP only there.
+    /// A loopback port that forwards to the controller's AWS API port, because Docker allows plain HTTP registries only
+    /// on loopback.
     registry: SocketAddr,
     dir: tempfile::TempDir,
     forwarding: Shutdown,
@@ -188,7 +189,7 @@ async fn unused_images_are_removed_after_a_restart(fleet: &mut Fleet) {
     .await;
 }
 
-/// The names of the host's images.
+/// Returns the names of the images on the host, one per line.
 fn images(fleet: &Fleet) -> String {
     fleet.engine(0).docker(&["images", "--digests", "--format", "{{.Repository}}:{{.Tag}}"]).unwrap()
 }
@@ -217,7 +218,7 @@ async fn start(fleet: &Fleet, image: &str, role: Option<&str>) -> String {
     until("it is placed", SOON, async || fleet.start_task_on("once", 0).await).await
 }
 
-/// The container of a task once it runs, or the reason why it stopped.
+/// Waits until the task runs or stops. Returns its container if it runs, or the reason why it stopped as the error.
 async fn outcome(fleet: &Fleet, arn: &str) -> Result<ecs::Container, String> {
     until("the task runs or stops", LATER, async || {
         let mut task = fleet.api().task(arn).await?;
@@ -265,7 +266,8 @@ impl Laptop {
         Self { aws, environment, registry, dir, forwarding }
     }
 
-    /// Runs the AWS CLI with these words and documents. Output that is not JSON becomes a string.
+    /// Runs the AWS CLI with `words` and the JSON `documents` as arguments. Output that is not JSON is returned as a
+    /// JSON string.
     async fn aws(&self, words: &str, documents: &[Value]) -> Value {
         let mut command = Command::new(&self.aws);
         command

@@ -1,4 +1,4 @@
-//! One-off tasks that wait for a place.
+//! Tests of one-off tasks that wait in the queue for capacity.
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -8,7 +8,7 @@ use berth_tests::harness::wait::until;
 
 use super::SOON;
 
-/// Runs a task of `large` with these flags; its id.
+/// Runs a task of the family `large` with these CLI flags, and returns its id.
 async fn run(fleet: &Fleet, flags: &[&str]) -> String {
     let ran = fleet
         .berth(&[&["task", "run", "large", "-o", "name"], flags].concat())
@@ -33,7 +33,7 @@ async fn what_does_not_fit_waits_for_its_turn_and_is_told_why() {
     let first = run(&fleet, &["--queue"]).await;
     until("the first has room", SOON, async || in_status(&fleet, &first, "RUNNING").await).await;
 
-    // Without a queue it is refused, as ECS does.
+    // Without `--queue`, a task that does not fit is rejected, as in ECS.
     let refused = fleet.berth_output(&["task", "run", "large"]).await.unwrap();
     let told = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && told.contains("RESOURCE:CPU"), "{told}");

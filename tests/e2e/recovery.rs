@@ -1,4 +1,4 @@
-//! What is left of a cluster: a lost majority, a backup, damaged data, a full disk.
+//! Tests of disaster recovery: loss of quorum, restoring a backup, and corrupt data.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
@@ -19,7 +19,7 @@ async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is(
         return;
     }
     let mut fleet = Fleet::builder().agents(1).start().await;
-    // Whoever goes on with less says so.
+    // A controller that recovers the Raft cluster logs this warning.
     fleet.allow("recovering the cluster from");
     deploy(&fleet, "web", 3).await;
     let before = fleet.all_containers().unwrap();
@@ -50,7 +50,7 @@ async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is(
     }
     fleet.start_with(Member::Controller(0), &["--restore", file]).await;
     is_as_before(&fleet, &before).await;
-    // The flag may stay where it is.
+    // Restarting with `--restore` still set is harmless.
     fleet.stop(Member::Controller(0)).await;
     fleet.start_with(Member::Controller(0), &["--restore", file]).await;
     for other in [1, 2] {
@@ -130,7 +130,7 @@ async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_reques
     fleet.finish().await;
 }
 
-/// The service runs, in the containers that it had.
+/// Asserts that the service `web` runs, and still has all the containers in `before`.
 async fn is_as_before(fleet: &Fleet, before: &[Container]) {
     until("the service is as it was", LATER, async || fleet.running("web", before.len()).await.map(drop))
         .await;

@@ -1,4 +1,4 @@
-//! Deployments that cannot work, and what gates them.
+//! Tests of automatic rollback of failing deployments, and of lifecycle hooks that gate deployments.
 
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -9,7 +9,7 @@ use ecs::ServiceDeploymentStatus::{RollbackSuccessful, Stopped, Successful};
 
 use super::SOON;
 
-/// The newest service deployment, once it has this status.
+/// Returns the service's newest deployment, or an error if it does not have this status.
 pub(super) async fn ended(
     fleet: &Fleet,
     service: &str,
@@ -20,7 +20,7 @@ pub(super) async fn ended(
     Ok(newest)
 }
 
-/// A service of two tasks with a circuit breaker that goes back, running and deployed.
+/// Creates a two-task service `web` with a circuit breaker that rolls back, and waits until it is deployed.
 async fn with_breaker(fleet: &Fleet) {
     fleet.register("web", "1", &[]).await.expect("register");
     fleet.create_service(&ServiceSpec::new("web", 2).roll_back()).await.expect("create");
@@ -108,7 +108,7 @@ async fn a_migration_gates_every_deployment() {
         let placed = task.created_at.map(|at| (at.seconds, at.nanos)).unwrap();
         assert!(through <= placed, "{} was started before the migration was through", task.task_arn());
     }
-    // The tasks that were replaced may stop for longer than the deployment takes.
+    // The replaced tasks may still be stopping after the deployment has succeeded, so poll for the phases.
     until("every phase is timed", SOON, async || {
         let deployment = ended(&fleet, "web", Successful).await?;
         let phases: Vec<&str> = deployment.phases.iter().map(ecs::DeploymentPhase::name).collect();

@@ -1,4 +1,5 @@
-//! The keys in `controller.json` are rotated without a failed request, and the operator's certificate is reloaded.
+//! Tests that the keys in `controller.json` are rotated without a failed request, and that an operator-supplied TLS
+//! certificate is reloaded.
 
 use std::path::Path;
 use std::process::Command;
@@ -53,7 +54,7 @@ async fn finish(fleet: &mut Fleet) {
     assert_eq!(status(fleet).await, "IDLE");
 }
 
-/// Whether the first controller authenticates a key.
+/// Returns whether the first controller accepts requests signed with this access key.
 async fn accepts(fleet: &Fleet, key: &AccessKey) -> bool {
     let channel = Connector::tcp(Some(identity(fleet).trusted_ca_pem())).channel(fleet.controller_address(0));
     let signer = Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system());
@@ -74,7 +75,8 @@ async fn assert_locked_out(fleet: &Fleet, old: &ClusterIdentity) {
     }
 }
 
-/// Runs the AWS CLI against the first controller with an access key id, a secret and perhaps a session token.
+/// Runs the AWS CLI against the first controller. `credentials` holds an access key id, a secret key and optionally a
+/// session token.
 fn aws(clients: &Path, fleet: &Fleet, credentials: &[&str], arguments: &str) -> Result<String> {
     let mut aws = Command::new(clients.with_file_name("aws"));
     aws.envs(
@@ -130,7 +132,7 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
     let session: Vec<&str> = session.split_whitespace().collect();
     let (old, backup) = (identity(&fleet), fleet.scratch("backup").display().to_string());
     fleet.berth(&["backup", "save", &backup]).await.unwrap();
-    // A rotation cannot finish until the object's data key is re-sealed.
+    // A key rotation cannot finish until the data key of this S3 object is re-sealed with the new key.
     let (user, file) = ([&*key.access_key_id, &*key.secret_access_key], fleet.scratch("object"));
     std::fs::write(&file, "four").unwrap();
     aws(&clients, &fleet, &user, "s3 mb s3://files").unwrap();
@@ -180,7 +182,7 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
     .await;
     assert_locked_out(&fleet, &old).await;
 
-    // Without the retired sealing keys, only re-sealed values can be read.
+    // Remove the retired sealing keys, so that only values that were re-sealed with the new key can be read.
     let forget = |mut identity: ClusterIdentity| {
         identity.history.retired_sealing_keys.clear();
         Ok::<_, ()>(identity)

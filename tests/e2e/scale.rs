@@ -1,4 +1,4 @@
-//! The simulated fleet of the scale benchmark, with a handful of hosts.
+//! A smoke test of the scale benchmark's simulated fleet, with a handful of hosts.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::simulation::Simulation;
 
 const HOSTS: usize = 5;
-/// One application, which has every kind of service.
+/// The number of services in one simulated application, which includes every kind of service.
 const SERVICES: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -1,4 +1,4 @@
-//! Services that follow their load.
+//! Tests of service auto scaling and of the metrics that drive it.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -22,17 +22,19 @@ use tokio::time::Instant;
 
 use super::{LATER, SOON};
 
-/// Work that a request makes, in milliseconds.
+/// The request path that makes the test application use 5 ms of CPU time.
 const WORK: &str = "/busy?ms=5";
-/// The target of 10 % is 12.5 ms of CPU time a second for each task. This rate needs a fifth of what two tasks may use.
+/// Requests per second at low load. The 10 % CPU target allows each task 12.5 ms of CPU time per second, and this rate
+/// needs a fifth of the allowance of two tasks.
 const LOW_RATE: u64 = 1;
-/// This needs three times as much as three tasks may use, so it is enough even if the machine is too busy to serve it all.
+/// Requests per second at high load. This needs three times the CPU target of three tasks, so the service scales out
+/// even if the machine is too busy to serve every request.
 const HIGH_RATE: u64 = 24;
 
-/// Until the current minute has ended and its metrics can be read.
+/// How long to wait for the current minute to end and its metrics to become readable.
 const MINUTE_IS_STORED: Duration = Duration::from_secs(90);
 
-/// Sends requests at a fixed rate, however long the responses take.
+/// A load generator that sends requests at a fixed rate, however long the responses take.
 struct Load(Arc<AtomicU64>);
 
 // === impl Load ===
@@ -64,7 +66,8 @@ impl Drop for Load {
     }
 }
 
-/// Somebody who takes what is written to him: his URL, and the head and the body of each request.
+/// Starts a fake Prometheus remote-write server. Returns its URL, and a channel that receives the head and body of each
+/// request.
 fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://me:secret@{}/api/v1/write", listener.local_addr().expect("it is bound"));
@@ -88,7 +91,7 @@ fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
     (url, written)
 }
 
-/// What the rules and the dashboard for Prometheus ask for: names, and metrics of CloudWatch.
+/// Returns the metric names and the CloudWatch `metric="..."` labels that the Prometheus rules and the dashboard query.
 fn shown() -> Vec<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
     let read = |file: &str| std::fs::read_to_string(folder.join(file)).expect("a file of the repository");
@@ -105,7 +108,7 @@ fn shown() -> Vec<String> {
     shown
 }
 
-/// Gets exactly ten responses with status 404 from the tasks.
+/// Sends requests until the tasks have returned exactly ten 404 responses.
 async fn cause_ten_errors(port: u16) {
     for _ in 0..10 {
         until("a task responds with 404", SOON, async || {
@@ -117,7 +120,7 @@ async fn cause_ten_errors(port: u16) {
     }
 }
 
-/// How often a leader has started after the first one.
+/// Returns the number of leader elections after the first, counted from the controllers' logs.
 fn elections(fleet: &Fleet) -> u32 {
     let logs: String = (0..fleet.controllers()).map(|number| fleet.log(Member::Controller(number))).collect();
     logs.matches("leader epoch started").skip(1).map(|_| 1).sum()
@@ -132,7 +135,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let flag = format!("--remote-write={url}");
     let mut fleet = Fleet::builder().agents(1).controller_flag(&flag).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
-    // An eighth of a core.
+    // 128 CPU units are an eighth of a core.
     fleet.register_sized("shop", 128).await.expect("register");
     let (port, group) = fleet.make_balancer("shop").await.expect("a load balancer");
     fleet.create_balanced("shop", 2, &group).await.expect("a service");
@@ -154,7 +157,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let said = fleet.berth(&flags("4")).await.expect("it is told to");
     assert!(said.contains("2 to 4") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
     let desired = async || anyhow::Ok(fleet.api().service("shop").await?.desired_count());
-    // They are past their start only now, and none is needed beside them.
+    // The two tasks only get past their startup period during this wait. At low load the service must not scale out.
     throughout("two are enough", Duration::from_secs(40), async || {
         ensure!(desired().await? == 2, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
@@ -167,7 +170,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
-    // From here on four tasks are too many, but the peak keeps them for five minutes.
+    // At the low rate four tasks are too many, but the recent peak delays scale-in for five minutes.
     load.set(LOW_RATE);
     until("who takes metrics is sent them", LATER, async || {
         let (head, body) = written.try_iter().last().context("nothing came")?;
@@ -192,7 +195,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
-    // By the name that the load balancer has in its ARN, as every tool asks.
+    // The `LoadBalancer` dimension is the suffix of the load balancer's ARN, which is how AWS tools query it.
     let arn = fleet
         .api()
         .load_balancers
@@ -210,7 +213,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         let shown = fleet.berth(&asked).await?;
         let shown: serde_json::Value = serde_json::from_str(&shown)?;
         let values = shown["MetricDataResults"][0]["Values"].as_array().context("no figures")?.clone();
-        // A minute can end between two requests.
+        // The requests may fall into different minutes, so combine all data points.
         let combine = |all: f64, value: f64| if stat == "Sum" { all + value } else { all.max(value) };
         anyhow::Ok(values.iter().filter_map(serde_json::Value::as_f64).fold(0.0, combine))
     };
@@ -242,7 +245,8 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let leader = fleet.leader().await;
     fleet.kill(Member::Controller(leader));
     until("another leads", SOON, async || fleet.find_leader().await.map(drop)).await;
-    // The new leader has not seen the peak, and the limits allow a change in both directions.
+    // The new leader has not seen the load peak. After the maximum is raised it could scale either in or out, and it
+    // must do neither.
     until("the maximum is raised", SOON, async || fleet.berth(&flags("6")).await).await;
     throughout("it stays as it is", Duration::from_secs(15), async || {
         let now = fleet.api().service("shop").await?.desired_count();

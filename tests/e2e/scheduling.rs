@@ -1,4 +1,4 @@
-//! What follows instances: daemons, rebalancing, drains; and asking why.
+//! Tests of scheduling when instances change: daemon services, rebalancing, draining, and placement explanations.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
         Ok(())
     })
     .await;
-    // What it saw while it found them is no shortage.
+    // Start a new probe, because the first probe recorded fewer than six tasks while it was still discovering them.
     let probe = fleet.probe("web");
     until("the new host has its share", LATER, async || {
         let tasks = fleet.running("web", 6).await?;
@@ -96,7 +96,7 @@ async fn a_drain_ends_at_its_deadline_and_refusals_are_explained() {
     assert_eq!(fleet.containers(0).unwrap(), vec![], "no tasks remain");
     let stopped = fleet.api().describe_tasks(vec![one_off]).await.unwrap();
     assert!(stopped[0].stopped_reason().contains("The deadline to drain"), "{}", stopped[0].stopped_reason());
-    // The deadline does not wait for the replacement.
+    // The drain stops the task at its deadline without waiting for a replacement, so poll for the replacement.
     until("the service has three tasks", SOON, async || fleet.running("web", 3).await).await;
     let text = fleet.berth(&["service", "explain", "web"]).await.unwrap();
     assert!(

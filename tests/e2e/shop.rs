@@ -1,4 +1,5 @@
-//! The example of `deploy/examples/shop` on three hosts: no acknowledged order is lost, and there are never two databases.
+//! Runs the example in `deploy/examples/shop` on three hosts, and checks that no acknowledged order is lost and that
+//! two databases never run at once.
 
 mod witness;
 
@@ -44,7 +45,7 @@ async fn no_acknowledged_order_is_lost_and_there_are_never_two_databases() -> Re
     let engines: Vec<Engine> = (0..3).map(|agent| fleet.engine(agent)).collect();
     let witness = Witness::start(addresses, engines.clone());
     let mut shop = Shop { fleet, engines, witness, variables: BTreeMap::new() };
-    // A panic makes the fleet print its logs.
+    // Unwrap instead of returning the error, because a panic makes the fleet print its logs.
     Box::pin(shop.run()).await.unwrap();
     shop.witness.finish().await;
     drop(proxies);
@@ -92,7 +93,7 @@ impl Shop {
         Ok(())
     }
 
-    /// No request for the front page may fail meanwhile.
+    /// Updates the `web` service, and checks that no request for the front page fails during the update.
     async fn update_web(&mut self) -> Result<()> {
         let proxy = self.witness.proxies[0];
         let mut connection = None;
@@ -100,7 +101,8 @@ impl Shop {
             std::thread::park_timeout(Duration::from_millis(50));
             ask(proxy, "/", &mut connection)
         });
-        // Version 1 keeps its slow start. Version 2 is started many times, and would make the test minutes longer.
+        // Only version 1 starts slowly. Version 2 is started many times, so a slow start would make the test minutes
+        // longer.
         self.apply(&[("VERSION", "2"), ("START_SECONDS", "1")]).await?;
         self.serves(&["2"])?;
         self.berth("service update shop-web -t shop-web:1 --strategy canary=30%/10m").await?;
@@ -130,7 +132,8 @@ impl Shop {
         Ok(())
     }
 
-    /// The backup is older than two deployments of the database and the move of its volume.
+    /// Restores the controllers from `backup`, which predates two deployments of the database and the move of its
+    /// volume.
     async fn restore(&mut self, backup: &str) {
         for member in (0..3).map(Member::Controller) {
             self.fleet.kill(member);
@@ -169,14 +172,14 @@ impl Shop {
         self.fleet.berth(&line.split(' ').collect::<Vec<_>>()).await
     }
 
-    /// The host and the container of the only database.
+    /// Returns the host number and container id of the only running database.
     fn database(&self) -> Result<(usize, String)> {
         let mut running = Vec::from_iter(databases(&self.engines)?);
         ensure!(running.len() == 1, "running databases: {running:?}");
         Ok(running.remove(0))
     }
 
-    /// Whether exactly these versions respond, through all proxies.
+    /// Checks that requests through all the proxies are served by exactly these versions.
     fn serves(&self, versions: &[&str]) -> Result<()> {
         let mut seen = BTreeSet::new();
         for proxy in self.witness.proxies.iter().cycle().take(18) {

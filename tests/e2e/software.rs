@@ -1,4 +1,4 @@
-//! Real software with default settings: `--wait` succeeds only once it serves requests.
+//! Tests with real software and default settings: `--wait` succeeds only once the application serves requests.
 
 use std::net::SocketAddr;
 

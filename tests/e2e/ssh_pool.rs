@@ -1,4 +1,5 @@
-//! The `ssh` driver with OpenSSH's client and server: claims, a real join, reuse, power commands and host keys.
+//! Tests of the `ssh` machine driver against OpenSSH's client and server: claiming machines, a real join, reuse, power
+//! commands and host keys.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -15,7 +16,7 @@ use crate::SOON;
 const HOST: Member = Member::Agent(0);
 const OPERATOR_FLAGS: &str = "BERTH_FLAGS=--reserve-memory-mib 1\n";
 
-/// The machines `a` and `b`: two servers on one host, each with its own files.
+/// A pool of two machines, `a` and `b`, simulated by two SSH servers on one host, each with separate files.
 struct Pool {
     directory: PathBuf,
     servers: Vec<Child>,
@@ -69,7 +70,7 @@ impl Pool {
         pool
     }
 
-    /// Each call returns a driver with no memory, as a new leader has it.
+    /// Loads a fresh driver with no in-memory state, as a newly elected leader would.
     fn driver(&self, name: &str) -> Driver {
         let drivers = Drivers::load(&self.path("drivers.toml")).expect("the configuration is valid");
         drivers.get(name).expect("it is configured").clone()
@@ -107,7 +108,7 @@ impl Pool {
 }
 
 impl Drop for Pool {
-    /// The servers themselves end with their host.
+    /// Stops the local child processes. The SSH servers themselves exit when their host is torn down.
     fn drop(&mut self) {
         for server in &mut self.servers {
             let _ = server.kill();
@@ -116,7 +117,7 @@ impl Drop for Pool {
     }
 }
 
-/// A request whose machine does not join.
+/// Returns a `Create` request for a machine that will not join the installation.
 fn request(token: &str) -> Create {
     let tags = [(CLUSTER_TAG, "us"), ("note", "it's \"$(reboot)\"\n")];
     Create {
@@ -141,7 +142,7 @@ async fn joining(fleet: &Fleet, token: &str, zone: &str) -> Create {
     Create { join, zone: zone.to_owned(), ..request(token) }
 }
 
-/// Waits for the join, and returns the id of the container instance.
+/// Waits until the machine has joined, and returns the id of its container instance.
 async fn joined(fleet: &Fleet, driver: &Driver, token: &str) -> String {
     until("the host joins", SOON, async || {
         let console = driver.console(None, token).await?;
@@ -230,7 +231,7 @@ async fn power_follows_the_claim(pool: &Pool) {
     };
     assert_eq!(error.code, Code::Capacity, "{error}");
     assert!(!pool.path("b/lib/berth-machine/claim/user-data").exists() && pool.read("b/ran").is_empty());
-    // After a power cut the claim is still on the machine, so it is started to be released.
+    // A machine's claim survives a power cut, so the driver has to power the machine on to release it.
     pool.set_power("b", false).await;
     assert_eq!(driver.get(&machine.id).await.map_err(|error| error.code), Err(Code::Unknown));
     assert_eq!(driver.delete(Some(&machine.id), &machine.token).await, Ok(State::Gone));

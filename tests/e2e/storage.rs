@@ -1,4 +1,4 @@
-//! Disk as a resource: what tasks may take of it, what holds them to it, and what they share with others.
+//! Tests of task storage: reserving ephemeral storage, enforcing it with quotas, and sharing EFS volumes between tasks.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -85,7 +85,7 @@ async fn register(fleet: &Fleet) {
     fleet.api().task_definitions.register_task_definition(request).await.expect("registered");
 }
 
-/// A task that only waits for what is done in its container.
+/// Returns a task definition whose container only sleeps, so that a test can run commands in it.
 fn sleeper(family: &str) -> ecs::RegisterTaskDefinitionRequest {
     ecs::RegisterTaskDefinitionRequest {
         family: Some(family.to_owned()),
@@ -101,14 +101,14 @@ fn sleeper(family: &str) -> ecs::RegisterTaskDefinitionRequest {
     }
 }
 
-/// A folder that the NFS server of this machine serves to it, with the server's usual options.
+/// A directory that the local NFS server exports to 127.0.0.1 with its usual options, until this value is dropped.
 struct Export(PathBuf);
 
 // === impl Export ===
 
 impl Export {
     fn new(folder: &Path) -> Result<Self> {
-        // Who is root in a container is nobody there.
+        // NFS maps a container's root user to `nobody` (root squash), so the directory must be world-writable.
         output(Command::new("chmod").args(["-R", "777"]).arg(folder))?;
         let export = Self(folder.to_owned());
         output(Command::new("exportfs").args(["-o", "rw,no_subtree_check"]).arg(export.name()))?;

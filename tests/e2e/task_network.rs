@@ -1,4 +1,4 @@
-//! Tasks with addresses of their own: what is in them, how they reach each other, who may, and what is left of them.
+//! Tests of `awsvpc` task networking: addresses, connectivity between tasks, security groups and cleanup.
 
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -13,7 +13,7 @@ mod encryption;
 mod fargate;
 mod sandbox;
 
-/// Prints the address from which the first connection comes.
+/// A Python script that accepts one connection on port 9999 and sends the client its source address.
 const LISTEN: &str = "
 import socket
 server = socket.create_server(('0.0.0.0', 9999))
@@ -21,7 +21,7 @@ server.settimeout(20)
 connection, peer = server.accept()
 connection.sendall(peer[0].encode())
 ";
-/// Prints what it is told by whoever listens.
+/// A Python script that connects to port 9999 of the given address and prints what the server sends.
 const CONNECT: &str = "
 import socket, sys, time
 for _ in range(100):
@@ -33,7 +33,7 @@ for _ in range(100):
 print(connection.recv(100).decode())
 ";
 
-/// Waits two seconds for the echo of so many bytes.
+/// A Python script that pings an address with a payload of the given size. It waits two seconds for a reply.
 const ECHO: &str = "
 import os, socket, struct, sys
 address, size = sys.argv[1], int(sys.argv[2])
@@ -50,7 +50,7 @@ while True:
         break
 ";
 
-/// A task on an agent's host, once both of its applications listen. It is RUNNING before that.
+/// Starts a task and waits until both its applications listen, which is after RUNNING. Also returns its address.
 async fn start(fleet: &Fleet, agent: usize, groups: &[&str]) -> (ecs::Task, String) {
     let arn = fleet.start_addressed("net", agent, groups).await.expect("start");
     let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
@@ -59,7 +59,7 @@ async fn start(fleet: &Fleet, agent: usize, groups: &[&str]) -> (ecs::Task, Stri
     (task, address)
 }
 
-/// An echo comes back, of so many bytes.
+/// Pings `address` from inside a task, with a payload of `bytes` bytes.
 fn echo(fleet: &Fleet, from: &ecs::Task, address: &str, bytes: &str) -> Result<()> {
     fleet.in_task(from, &["python3", "-c", ECHO, address, bytes]).map(drop)
 }
@@ -68,7 +68,7 @@ fn get(fleet: &Fleet, from: &ecs::Task, url: &str) -> Result<String> {
     fleet.in_task(from, &["curl", "--silent", "--show-error", "--fail", "--max-time", "3", url])
 }
 
-/// What of tasks is on an agent's host.
+/// Returns the links, nftables tables and iptables rules that exist for tasks on the agent's host, one per line.
 fn traces(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
     let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("list links");
@@ -87,7 +87,7 @@ async fn stop(fleet: &Fleet, task: &ecs::Task) {
     fleet.api().tasks.stop_task(request).await.expect("stop");
 }
 
-/// A fleet of two hosts with a task each, and their addresses.
+/// Starts a fleet of two hosts with one task each. Returns the fleet, and each task with its address.
 async fn two_hosts() -> (Fleet, [(ecs::Task, String); 2]) {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
     fleet.register_addressed("net", &[]).await.expect("register");
@@ -95,7 +95,7 @@ async fn two_hosts() -> (Fleet, [(ecs::Task, String); 2]) {
     (fleet, tasks)
 }
 
-/// What a container at this address learns of its task at the endpoint's usual port, asked on its host.
+/// Returns the task metadata that the container at `address` reads from the task endpoint's standard port.
 fn metadata(fleet: &Fleet, agent: usize, address: &str) -> Result<Value> {
     let url = format!("http://{address}:8080/ask?at=ECS_CONTAINER_METADATA_URI_V4&path=/task");
     let line = ["curl", "--silent", "--show-error", "--fail", "--max-time", "5", &url];
@@ -112,7 +112,7 @@ async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     fleet.register_addressed("net", &[]).await.unwrap();
     let (task, address) = start(&fleet, 0, &[]).await;
-    // The same port a second time: it is another address.
+    // A second task can listen on the same port, because it has a different address.
     let (other, other_address) = start(&fleet, 0, &[]).await;
     assert_ne!(address, other_address);
 
@@ -138,7 +138,7 @@ async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
         metadata["Containers"].as_array().unwrap().iter().filter_map(|it| it["Type"].as_str()).collect();
     assert_eq!(kinds, ["NORMAL", "NORMAL", "CNI_PAUSE"]);
     assert_eq!(metadata["Containers"][0]["Networks"][0]["IPv4Addresses"][0], address.as_str());
-    // Version 2 knows by the address who asks.
+    // Version 2 of the metadata endpoint identifies the calling task by its source address.
     let whole = get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("answered");
     assert!(whole.contains(task.task_arn()), "{whole}");
     let stats = format!("http://169.254.170.2/v2/stats/{}", task.containers[0].runtime_id());
@@ -165,7 +165,7 @@ async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
     fleet.finish().await;
 }
 
-/// Whoever connects is seen at its own address, and answers come back.
+/// Asserts that two tasks can ping and connect to each other, and see each other's real address (no NAT).
 fn reach_each_other(fleet: &Fleet, one: (&ecs::Task, &str), other: (&ecs::Task, &str)) {
     for ((from, own), (to, address)) in [(one, other), (other, one)] {
         echo(fleet, from, address, "56").expect("an echo");
@@ -186,7 +186,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
     }
     let (mut fleet, [(here, here_address), (there, there_address)]) = two_hosts().await;
     reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
-    // The hosts reach them as well, theirs and others'.
+    // A task is also reachable from its own host and from other hosts.
     let url = format!("http://{there_address}:8080/healthz");
     for agent in [0, 1] {
         fleet
@@ -195,7 +195,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
     }
     fleet.on_host(Member::Agent(0), &["python3", "-c", ECHO, &there_address, "56"]).unwrap();
 
-    // An agent that is away, and comes back, changes nothing.
+    // Killing and restarting the agent changes neither connectivity, links nor firewall rules.
     let links = fleet.on_host(Member::Agent(0), &["ip", "-o", "link"]).unwrap();
     let before: Vec<String> =
         links.lines().filter(|line| line.contains(": berth")).map(str::to_owned).collect();
@@ -295,7 +295,7 @@ async fn a_security_group_lets_through_what_its_rules_say_and_nothing_else() {
     assert!(get(&fleet, &stranger, &url).is_err(), "it is not in the group");
     assert!(get(&fleet, &front, &format!("http://{address}:8081/healthz")).is_err(), "it is another port");
     assert!(echo(&fleet, &front, &address, "56").is_err(), "it is another protocol");
-    // Of the same host as the back: its own rules hold there as well.
+    // The rules of the group `back` also apply to traffic from tasks on the same host.
     let (near, _) = start(&fleet, 1, &["front"]).await;
     until("another front reaches it from its own host", SOON, async || get(&fleet, &near, &url).map(drop))
         .await;
@@ -344,7 +344,7 @@ async fn hosts_of_different_networks_reach_each_others_tasks_over_the_overlay() 
     assert!(way.contains("dev berth-vx"), "{way}");
     reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
     fleet.on_host(Member::Agent(0), &["python3", "-c", ECHO, &there_address, "56"]).unwrap();
-    // More than fits into a packet of the overlay.
+    // The payload is larger than the overlay's MTU.
     echo(&fleet, &here, &there_address, "4000").unwrap();
     fleet.on_host(Member::Agent(0), &["ip", "link", "del", "berth-vx"]).unwrap();
     until("the overlay is repaired", SOON, async || echo(&fleet, &here, &there_address, "56")).await;
@@ -374,7 +374,7 @@ async fn a_host_that_lost_its_power_begins_anew_with_the_same_block() {
     fleet.finish().await;
 }
 
-/// What is on an agent's host that a task or an agent made, the engine's containers included.
+/// Returns the links, routes, nftables tables and iptables rules that Berth created on the agent's host.
 fn left_on_host(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
     let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("list links");
@@ -399,7 +399,7 @@ async fn a_host_can_be_freed_of_what_a_killed_agent_left() {
     let containers = fleet.engine(0).docker(&["ps", "--all", "--quiet"]).unwrap();
     let remove: Vec<&str> = ["rm", "--force"].into_iter().chain(containers.split_whitespace()).collect();
     fleet.engine(0).docker(&remove).unwrap();
-    // Its containers are gone, and an agent that comes back takes the rest of them away.
+    // The task's containers were removed, so the restarted agent removes the task's remaining network state.
     fleet.start(host).await;
     until("its task is over", SOON, async || {
         let task = fleet.api().describe_tasks(vec![here.task_arn().to_owned()]).await?.remove(0);
@@ -409,7 +409,7 @@ async fn a_host_can_be_freed_of_what_a_killed_agent_left() {
         Ok(())
     })
     .await;
-    // One that does not come back leaves it to whoever owns the host.
+    // If the agent is never restarted, the operator cleans up with `--remove-task-network`.
     let _ = start(&fleet, 0, &[]).await;
     fleet.kill(host);
     let program = berth_tests::harness::binary::path("berth-agent").unwrap();
@@ -426,9 +426,9 @@ async fn tasks_of_an_engine_that_was_killed_end_and_leave_nothing() {
     }
     let (mut fleet, [(here, here_address), (there, there_address)]) = two_hosts().await;
     fleet.kill_engine(0);
-    // What holds its network runs on.
+    // The task stays reachable, because the pause container that holds its network namespace keeps running.
     get(&fleet, &there, &format!("http://{here_address}:8080/healthz")).unwrap();
-    // An engine that comes back ends what it finds.
+    // When Docker restarts, it stops the containers that were still running.
     fleet.restart_engine(0).await;
     until("the task has ended, and its address is free", LATER, async || {
         let task = fleet.api().describe_tasks(vec![here.task_arn().to_owned()]).await?.remove(0);
@@ -461,7 +461,7 @@ async fn a_block_is_used_again_once_nothing_has_an_address_of_it() {
     if !require_hosts() {
         return;
     }
-    // Two blocks for three hosts.
+    // The task network has only two address blocks for the three hosts.
     let builder = Fleet::builder().controllers(1).agents(2).spare_agents(1).on_hosts();
     let mut fleet = builder.controller_flag("--task-network=100.64.0.0/23").start().await;
     fleet.register_addressed("net", &[]).await.unwrap();
@@ -487,7 +487,7 @@ async fn a_block_is_used_again_once_nothing_has_an_address_of_it() {
     .await;
     fleet.stop(Member::Agent(1)).await;
     deregister(&fleet, 1).await.unwrap();
-    // A session begins with a block, if one is free.
+    // A free address block is assigned when an agent session starts, so restart the agent.
     fleet.stop(Member::Agent(2)).await;
     fleet.start(Member::Agent(2)).await;
     let task = until("a task fits there", SOON, async || fleet.start_addressed("net", 2, &[]).await).await;

@@ -1,4 +1,4 @@
-//! Services that somebody else deploys: task sets of the EXTERNAL deployment controller.
+//! Tests of task sets, with which an external tool deploys a service (the EXTERNAL deployment controller).
 
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -47,7 +47,7 @@ async fn describe(fleet: &Fleet, task_set: &str) -> Result<ecs::TaskSet> {
     reply.into_inner().task_sets.pop().context("no such task set")
 }
 
-/// Waits until the task set is steady with so many tasks, and the engine runs `all` containers.
+/// Waits until the task set is steady with `count` tasks, and Docker runs `all` containers in total.
 async fn steady(fleet: &Fleet, task_set: &str, count: i32, all: usize) {
     until("the task set is steady", SOON, async || {
         let now = describe(fleet, task_set).await?;

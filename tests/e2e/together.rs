@@ -1,4 +1,4 @@
-//! What the containers of a task have together: its limits, and namespaces that they share.
+//! Tests of what the containers of a task share: task-level resource limits, and PID and IPC namespaces.
 
 use std::path::PathBuf;
 
@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 
 use super::SOON;
 
-/// Keeps 40 MiB in memory.
+/// A shell script that holds 40 MiB of memory.
 const KEEP: &str = "dd if=/dev/zero of=/dev/shm/kept bs=1M count=40 && exec sleep 3600";
-/// Wants 40 MiB more once it is told to.
+/// A shell script that allocates 40 MiB of memory once `/tmp/go` exists.
 const WANT: &str =
     "until [ -e /tmp/go ]; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=40M count=1000000";
 
-/// Has something to show.
+/// A shell script that creates a file in shared memory and a recognisable process, for another container to find.
 const SHOW: &str = "echo mine > /dev/shm/seen; exec sleep 4711";
-/// Prints what it sees of that.
+/// A shell script that prints the shared-memory file and the process that the `SHOW` script created.
 const LOOK: &str = "until cat /dev/shm/seen 2>/dev/null; do sleep 0.1; done
 ps | grep -v grep | grep -o 'sleep 4711'
 exec sleep 3600";
@@ -59,7 +59,7 @@ fn groups(fleet: &Fleet) -> Vec<PathBuf> {
     control_groups::of_instance(fleet.instance(0))
 }
 
-/// What the kernel says of the task's limits: memory in bytes, and time on processors in 100 ms, in microseconds.
+/// Returns the limits of the task's cgroup: the memory limit in bytes, and the CPU quota in microseconds per 100 ms.
 fn limits(fleet: &Fleet) -> (String, String) {
     let read = |names: [&str; 2]| {
         let files = groups(fleet).into_iter().flat_map(|group| names.map(|name| group.join(name)));
@@ -98,13 +98,14 @@ async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
     let expected = ((64 << 20).to_string(), "50000".to_owned());
     assert_eq!(limits(&fleet), expected);
 
-    // An agent that comes back finds them, and everything else that concerns a container of such a task.
+    // A restarted agent adopts the task's containers and cgroup, so exec, out-of-memory reporting and cleanup still
+    // work.
     restart_agent(&mut fleet, |_| ()).await;
     let id = id_of(task.task_arn()).to_owned();
     let go = ["exec", &id, "--force", "-c", "wanter", "--", "touch", "/tmp/go"];
     until("the command is carried out", SOON, async || {
         let ran = fleet.berth(&go).await.map(drop);
-        // The container can be killed before the command has reported its success.
+        // The container may be killed for lack of memory before `berth exec` reports success.
         if describe(&fleet, task.task_arn()).await?.last_status() == "STOPPED" { Ok(()) } else { ran }
     })
     .await;
@@ -116,7 +117,7 @@ async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
     assert_eq!(container("keeper").reason(), "", "the kernel let it live, and the agent ended it");
     wait_until_nothing_is_left(&fleet).await;
 
-    // Of this one the agent learns only afterwards that it has ended.
+    // This task's containers are removed while the agent is down. The restarted agent must still remove its cgroup.
     let task = start(&fleet, "pair").await;
     assert_eq!(limits(&fleet), expected);
     restart_agent(&mut fleet, |fleet| {
@@ -157,7 +158,8 @@ async fn containers_share_processes_and_memory_whatever_their_network_is() {
         tasks.push(task);
     }
 
-    // An agent that comes back knows what holds their namespaces, and sees it end.
+    // A restarted agent adopts each task's pause container, which holds the shared namespaces, and notices when it
+    // exits.
     restart_agent(&mut fleet, |_| ()).await;
     let pause_of = |task: &ecs::Task| format!("berth.pause={}", id_of(task.task_arn()));
     let pause = fleet.engine(0).running(&pause_of(&tasks[0])).expect("listed").remove(0);

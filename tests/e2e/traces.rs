@@ -1,4 +1,4 @@
-//! What tasks leave on their host once they are gone: nothing.
+//! Tests that stopped tasks leave nothing behind on their host.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use berth_tests::harness::wait::until;
 use super::SOON;
 
 const TASKS: usize = 200;
-/// Tasks that a wave has; the host has to stop one wave while it starts the next.
+/// The number of tasks started together. The host has to stop each wave while it starts the next.
 const WAVE: usize = 40;
 const RUN_MAX: usize = 10;
-/// For a wave of containers beside what other tests do.
+/// The timeout for starting or stopping a wave of containers while other tests load the machine.
 const IN_THE_END: Duration = Duration::from_secs(300);
 
-/// A web server with a volume of its own task, a secret in a file, and a port that the engine chooses.
+/// Returns the task definition of a web server with a task-scoped volume, a secret file and a dynamic host port.
 fn definition() -> ecs::RegisterTaskDefinitionRequest {
     let app = ecs::ContainerDefinition {
         name: Some("app".to_owned()),
@@ -113,14 +113,15 @@ async fn nothing_of_200_tasks_is_left_though_the_agent_was_killed_among_them() {
         .await;
     fleet.berth(&["parameter", "put", "key", "value"]).await.expect("it is kept");
     fleet.api().task_definitions.register_task_definition(definition()).await.expect("register");
-    // What the engine and the agent make once, for the first task that needs it.
+    // Run one task first, so that the baseline includes the resources that Docker and the agent create once, on first
+    // use.
     let first = run(&fleet, 1).await;
     wait_for(&fleet, &first, "RUNNING").await;
     stop(&fleet, &first).await;
     wait_for(&fleet, &first, "STOPPED").await;
     until("the first is gone", SOON, async || {
         ensure!(fleet.engine(0).containers("berth.task")?.is_empty(), "not yet");
-        // Its volume is removed after its container.
+        // The task's volume is removed after its container, so wait for that too.
         let volumes = fleet.engine(0).docker(&["volume", "ls", "--quiet", "--filter", "label=berth.task"])?;
         ensure!(volumes.is_empty(), "{volumes}");
         Ok(())
@@ -132,7 +133,7 @@ async fn nothing_of_200_tasks_is_left_though_the_agent_was_killed_among_them() {
     for wave in 0..TASKS / WAVE {
         let started = run(&fleet, WAVE).await;
         if wave == 2 {
-            // In the middle of its starts, and of the stops of the wave before.
+            // Kill the agent while it is starting this wave and stopping the previous one.
             fleet.kill(Member::Agent(0));
             fleet.start(Member::Agent(0)).await;
         }

@@ -1,4 +1,4 @@
-//! Load balancers: a service has one address, and no request fails while it changes.
+//! Tests of load balancers: a service keeps one address, and no request fails while its tasks change.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,7 +15,7 @@ use berth_tests::harness::{http, port, require_hosts};
 
 use super::{LATER, SOON};
 
-/// Somebody on this machine who answers every request, and the port.
+/// Starts an HTTP server on the test machine that responds to every request with 200. Returns its port.
 fn serve() -> Result<u16> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     let port = listener.local_addr()?.port();
@@ -110,7 +110,8 @@ async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() 
     fleet.finish().await;
 }
 
-/// Announces an address as a proxy with the highest possible revision would.
+/// A Python script that claims a virtual IP with a gratuitous ARP packet, as a proxy with the highest possible state
+/// revision would.
 const CLAIM: &str = "
 import socket, sys
 link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
@@ -199,7 +200,8 @@ fn page(text: &str) -> Vec<elb::Action> {
     }]
 }
 
-/// Creates a load balancer with 1.4 MiB of routes, because each of its 16 addresses has all rules. Returns the ARN and the port of its listener.
+/// Creates a load balancer whose routes take 1.4 MiB, because each of its 16 addresses gets a copy of every rule.
+/// Returns its listener's ARN and port.
 async fn large_balancer(fleet: &Fleet, name: &str) -> Result<(Option<String>, u16)> {
     let (mut api, port) = (fleet.api(), port::reserve()?);
     let host_addresses = (1..=16).map(|last| format!("127.0.0.{last}")).collect();

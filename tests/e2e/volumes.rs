@@ -1,4 +1,4 @@
-//! Persistent volumes and `atMostOne` on hosts with real engines.
+//! Tests of persistent volumes and `atMostOne` services, on hosts with real Docker daemons.
 
 use std::fs;
 
@@ -26,7 +26,8 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let shared = json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": "rows"}});
     let volumes = json!([
         {"name": "rows", "dockerVolumeConfiguration": shared},
-        // Both hosts see the same directory here, and each has its own /run/containerd.
+        // Both hosts see the same directory for `files`, but separate ones for `notes`, because each host has its own
+        // `/run/containerd`.
         {"name": "files", "host": {"sourcePath": fleet.scratch("files")}},
         {"name": "notes", "host": {"sourcePath": "/run/containerd/project/notes"}},
     ]);
@@ -37,7 +38,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let ids = [0, 1].map(|agent| fleet.instance(agent).to_owned());
     let backup = fleet.scratch("rows.tar").display().to_string();
 
-    // Data that Berth did not put on the target is never overwritten.
+    // A volume move never overwrites data that Berth did not put on the target host.
     let foreign =
         ["run", "--rm", "--network=none", "-v", "rows:/rows", "berth-shell:1", "touch", "/rows/theirs"];
     fleet.engine(second).docker(&foreign).unwrap();
@@ -45,7 +46,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     assert_eq!(shell(&fleet, LIST).await, (first, content.clone()));
     fleet.engine(second).docker(&["volume", "rm", "rows"]).unwrap();
 
-    // A new leader resumes a move.
+    // A new leader resumes a volume move that is in progress.
     let leader = Member::Controller(fleet.leader().await);
     fails(&fleet, &["instance", "drain", &ids[first], "--move-volumes", "--timeout", "0s"], "in progress")
         .await;
@@ -57,7 +58,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     fleet.kill(leader);
     fleet.start(leader).await;
     assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
-    // The task starts while the move is still cleaning up.
+    // The task starts while the volume move is still cleaning up, so wait for the move to end.
     until("the move ends", SOON, async || {
         let volume = describe(&fleet, "rows").await?;
         ensure!(volume["operation"]["status"] == "SUCCEEDED", "{volume}");
@@ -75,7 +76,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
-    // The CLI accepts this one. Only the host notices, after unpacking it.
+    // The CLI accepts a backup with a wrong tree digest. Only the host detects the mismatch, after unpacking it.
     let mismatched = fleet.scratch("mismatched.tar").display().to_string();
     fs::write(&mismatched, with_wrong_tree_digest(&fs::read(&backup).unwrap())).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &mismatched, "--to", &ids[first]], "do not match").await;
@@ -96,7 +97,7 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     }
     assert_eq!(shell(&fleet, LIST).await, (first, content));
 
-    // Data that has disappeared is not replaced by an empty volume.
+    // If a volume's data has disappeared from its host, it is not silently replaced by an empty volume.
     fleet.scale("db", 0).await.unwrap();
     shows(&fleet, &["volume", "describe", "rows"], "AVAILABLE").await;
     fleet.engine(first).docker(&["container", "prune", "--force"]).unwrap();
@@ -186,7 +187,7 @@ fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Registers `db`, which mounts each volume at its name.
+/// Registers the task definition `db`, which mounts each volume at a path named after the volume.
 async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
     let names = volumes.as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
     let mounts: Vec<_> =
@@ -201,7 +202,8 @@ async fn send(fleet: &Fleet, arguments: &[&str], request: Value) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Waits for the task of `db` and runs a script in it. Returns its agent and the output.
+/// Waits for the task of `db` to run, and runs a script in it. Returns the number of the task's agent and the script's
+/// output.
 async fn shell(fleet: &Fleet, script: &str) -> (usize, String) {
     let task = until("db runs", LATER, async || fleet.running("db", 1).await).await.remove(0);
     let agent = fleet.agent_of(&task).expect("it is placed");

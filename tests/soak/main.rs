@@ -1,7 +1,8 @@
-//! `make soak`: a cluster under churn for a while, and what its processes take of memory and disk meanwhile.
+//! `make soak`: runs an installation under churn and tracks the controllers' memory and disk usage.
 //!
-//! Every round scales a service up and down, deploys it anew and kills a controller. Each prints one line; the last line
-//! says whether anything kept growing. Exits with 1 when something did.
+//! Every round scales a service up, redeploys it, kills a controller and scales the service down again. Each round
+//! prints one line, and the last line reports whether memory or disk usage kept growing. The exit code is 1 if either
+//! did.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -13,14 +14,14 @@ use berth_tests::harness::wait::until;
 use tokio::time::Instant;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-/// What starting and the round under way at the end may take beyond the time asked for.
+/// The extra time, beyond the requested duration, that is allowed for startup and for finishing the last round.
 const LAST_ROUND: Duration = Duration::from_secs(600);
 const FEW: i32 = 10;
 const MANY: i32 = 200;
-/// Growth that is still noise: allocators keep what they had, logs are compacted in steps.
+/// The amount of growth that counts as noise: allocators retain freed memory, and Raft logs are compacted in steps.
 const SLACK_KIB: u64 = 32 * 1024;
 
-/// What all controllers together take after a round.
+/// The total memory and disk usage of all controllers after a round.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     memory_kib: u64,
@@ -33,7 +34,8 @@ async fn main() -> ExitCode {
     let minutes = std::env::args().nth(1).and_then(|minutes| minutes.parse().ok()).unwrap_or(10);
     let length = Duration::from_secs(60 * minutes);
     let end = Instant::now() + length;
-    // What is kept for days, or until there are 128 MiB of log, would be taken for a leak in minutes.
+    // Shorten task retention and snapshot early. The defaults (days, and 128 MiB of Raft log) would look like a leak in
+    // a run of minutes.
     let mut fleet = Fleet::builder()
         .simulated()
         .agent_flag("--sim-count 10")
@@ -58,7 +60,8 @@ async fn main() -> ExitCode {
     verdict(&samples)
 }
 
-/// One round. Everything has to come to rest within it.
+/// Runs one round of churn: scales up, redeploys while a controller is down, and scales down. Waits for the service to
+/// settle after each step.
 async fn churn(fleet: &mut Fleet, round: usize) {
     settle(fleet, MANY).await;
     fleet.register("web", "1", &[("ROUND", &round.to_string())]).await.expect("register a task definition");
@@ -91,7 +94,8 @@ fn sample(fleet: &Fleet) -> Sample {
     Sample { memory_kib, disk_kib }
 }
 
-/// Compares the second fifth of the run with the last: the first fifth fills what is empty at the start.
+/// Reports whether usage kept growing, by comparing the peak in the second fifth of the run with the peak in the last
+/// fifth. The first fifth is warm-up.
 fn verdict(samples: &[Sample]) -> ExitCode {
     let fifth = samples.len() / 5;
     if fifth == 0 {

@@ -1,8 +1,8 @@
 //! The harness of the end-to-end tests.
 //!
-//! A test asks for a [`fleet::Fleet`], does something to it, and waits ([`wait::until`]) for what must follow. When
-//! a test panics or is killed, everything it started ends with it: processes through the parent-death signal,
-//! hosts with their init process, containers by the next run's sweep (see [`slot`]).
+//! A test starts a [`fleet::Fleet`], acts on it, and waits for the expected result with [`wait::until`]. When a test
+//! panics or is killed, everything it started is cleaned up: processes by the parent-death signal, hosts with their
+//! init process, and containers by the next run's sweep (see [`slot`]).
 
 pub mod api;
 pub mod binary;

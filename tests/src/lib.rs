@@ -1,7 +1,7 @@
-//! What the test binaries share: a fleet of real processes, the hosts it runs on, and ways to look at it.
+//! The library that the test binaries share: a fleet of real processes, the simulated hosts that it runs on, and ways
+//! to inspect it.
 //!
-//! Everything here talks to Berth from outside: its command line, its gRPC API, its log files and the container
-//! engines. Nothing reaches into a crate of the product.
+//! The harness observes Berth only from outside, through its CLI, its gRPC API, its log files and Docker.
 #![forbid(unsafe_code)]
 
 pub mod harness;

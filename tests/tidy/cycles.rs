@@ -1,7 +1,7 @@
-//! Modules do not import each other in a cycle, and the layers of the model run one way.
+//! Checks that modules do not import each other in a cycle, and that no layer of the model imports a higher layer.
 //!
-//! The units are the top-level modules of each crate, each service of the controller, and each layer of a service in the
-//! model. Tests and crate roots may import anything.
+//! The units of the check are the top-level modules of each crate, each service of the controller, and each layer of a
+//! service in the model. Tests and crate roots may import anything.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,7 +13,8 @@ use super::walls::{WORKSPACE, module_path};
 /// The layers of the model, lowest first.
 const LAYERS: [&str; 8] = ["core", "tables", "state", "view", "plan", "validate", "apply", "dispatch"];
 
-/// Existing cycles. Each group counts as one unit, so no other module can join it.
+/// The import cycles that are tolerated, by crate. Each group counts as one unit, so no other module can join its
+/// cycle.
 const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     // Load balancers and Service Connect share one proxy table.
     ("model", &["elbv2::view", "servicediscovery::view"]),
@@ -27,7 +28,8 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     ("proxy", &["balancing", "control", "health", "http", "tls", "traffic", "transport", "virtual_ip"]),
 ];
 
-/// The units that each unit imports, with the location of one such import.
+/// For each unit (a module or model layer), the units that it imports, each with the source location of one such
+/// import.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
 #[test]
@@ -70,7 +72,7 @@ fn layer(unit: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == name)
 }
 
-/// The unit of a path that is relative to the crate root.
+/// Returns the unit of the cycle check that a path belongs to. The path is relative to the crate root.
 fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
     let is_nested = match (folder, path) {
         ("model", [_, second, ..]) => ["view", "plan", "validate", "apply"].contains(&second.as_str()),
@@ -98,7 +100,8 @@ fn imports(folder: &str, files: &[SourceFile]) -> Imports {
     imports
 }
 
-/// The paths into its own crate that a file names, also through a child module or an imported module.
+/// Returns the paths into its own crate that a file refers to, with their line numbers. Includes paths that start at a
+/// child module or an imported module.
 fn own_paths(file: &SourceFile, module: &[String]) -> Vec<(Vec<String>, usize)> {
     let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut found: Vec<(Vec<String>, usize)> = Vec::new();
@@ -130,7 +133,7 @@ fn merge(imports: Imports, group: &[&str]) -> Imports {
     merged
 }
 
-/// The shortest cycle through each unit that is in one.
+/// Returns the shortest import cycle through each unit that is part of a cycle.
 fn cycles(imports: &Imports) -> Vec<String> {
     let mut cycles: Vec<_> = imports.keys().filter_map(|unit| shortest_cycle(imports, unit)).collect();
     cycles.sort_by_key(Vec::len);

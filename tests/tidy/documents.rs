@@ -1,4 +1,5 @@
-//! Documents that name things: what they name exists.
+//! Checks the Markdown documents: their `make` targets and linked files exist, and the index lists every decision
+//! record.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -67,7 +68,7 @@ fn targets(makefile: &str) -> BTreeSet<String> {
     names.flat_map(|(names, _)| names.split_whitespace().map(str::to_owned)).collect()
 }
 
-/// The targets of `make x y` in code spans and code blocks.
+/// Returns the targets of the `make` commands in a document's code spans and code blocks.
 fn make_commands(text: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut in_block = false;
@@ -79,7 +80,8 @@ fn make_commands(text: &str) -> Vec<String> {
             if in_block { vec![line] } else { line.split('`').skip(1).step_by(2).collect() };
         for words in spans.iter().map(|span| span.split_whitespace().collect::<Vec<_>>()) {
             let Some(make) = words.iter().position(|word| *word == "make") else { continue };
-            // `VARIABLE=value make target`, but not "to make sure" in a comment of a block.
+            // Accept commands such as `VARIABLE=value make target`, but not prose such as "to make sure" in a code
+            // block's comment.
             if words[..make].iter().all(|word| word.contains('=') || ["$", "&&", "cd", "sudo"].contains(word))
             {
                 let targets = words[make + 1..].iter().take_while(|word| is_target(word));
@@ -95,7 +97,7 @@ fn is_target(word: &str) -> bool {
         && word.chars().all(|char| char.is_ascii_lowercase() || char.is_ascii_digit() || char == '-')
 }
 
-/// What stands between `](` and `)`.
+/// Returns the destinations of the Markdown links in `text`, that is, the text between `](` and `)`.
 fn links(text: &str) -> Vec<&str> {
     text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).collect()
 }

@@ -1,4 +1,4 @@
-//! The tree: which files there are, and what every Rust file must look like.
+//! Lists the repository's files, and checks the rules that every source file must follow.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,18 +10,18 @@ const LINES_MAX: usize = 500;
 /// One text file of the repository.
 #[derive(Debug)]
 pub(crate) struct SourceFile {
-    /// Relative to the root, with forward slashes.
+    /// The path relative to the repository root, with forward slashes.
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-/// The root of the repository.
+/// Returns the root directory of the repository.
 pub(crate) fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().expect("the package is a folder of the workspace").to_owned()
 }
 
-/// Every text file that is, or would be, under version control.
+/// Returns every text file that Git tracks or does not ignore.
 pub(crate) fn all() -> Vec<SourceFile> {
     let root = root();
     let mut git = Command::new("git");
@@ -30,7 +30,7 @@ pub(crate) fn all() -> Vec<SourceFile> {
         Ok(output) if output.status.success() => {
             String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
         }
-        // A release archive has no repository around it.
+        // A release archive is not a Git repository, so walk the directory tree instead.
         _ => walk(&root, &root),
     };
     let read = |path: String| {
@@ -40,7 +40,7 @@ pub(crate) fn all() -> Vec<SourceFile> {
     paths.into_iter().filter_map(read).collect()
 }
 
-/// The Rust files among them.
+/// Returns all Rust source files of the repository.
 pub(crate) fn rust() -> Vec<SourceFile> {
     all().into_iter().filter(|file| file.path.ends_with(".rs")).collect()
 }
@@ -84,7 +84,7 @@ fn no_module_is_called_mod() {
 
 #[test]
 fn no_comment_leaves_work_behind() {
-    // Spelled in two parts, so that this file passes its own rule.
+    // Each marker is split in two, so that this file does not violate the rule that it checks.
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:"), concat!("HA", "CK:")];
     let objections = lines_with(&rust(), |line| {
         marks.iter().any(|mark| line.contains(mark)) && !line.contains("https://") && !line.contains("mktemp")

@@ -1,13 +1,14 @@
-//! Enough of Rust's grammar to find names: comments and literals dropped, the rest cut into words and marks.
+//! A minimal Rust lexer for finding names. It drops comments and literals, and splits the rest into words and
+//! punctuation.
 
-/// A word or a mark of the source, and the line it is on.
+/// A word or punctuation mark of the source, with its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) text: String,
     pub(crate) line: usize,
 }
 
-/// The tokens of a source file. `::` is one mark; a lifetime is a word with its quote.
+/// Splits a source file into tokens. `::` is one token, and a lifetime becomes a quote followed by a word.
 pub(crate) fn tokens(source: &str) -> Vec<Token> {
     let mut lexer = Lexer { chars: source.chars().collect(), at: 0, line: 1, tokens: Vec::new() };
     while lexer.at < lexer.chars.len() {
@@ -16,7 +17,7 @@ pub(crate) fn tokens(source: &str) -> Vec<Token> {
     lexer.tokens
 }
 
-/// Whether this is an identifier and no keyword-like mark.
+/// Returns whether a token is an identifier or a keyword, as opposed to punctuation or a number.
 pub(crate) fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_alphabetic() || first == '_')
 }
@@ -67,7 +68,7 @@ impl Lexer {
         self.advance(count);
     }
 
-    /// Block comments nest.
+    /// Skips a block comment, including any nested block comments.
     fn block_comment(&mut self) {
         let mut depth = 0_usize;
         loop {
@@ -97,7 +98,7 @@ impl Lexer {
         }
     }
 
-    /// A raw string, the opening `r` or `br` of which is passed already.
+    /// Skips a raw string whose `r`, `br` or `cr` prefix has already been consumed.
     fn raw_string(&mut self) {
         let hashes = (0..).take_while(|offset| self.peek(*offset) == Some('#')).count();
         self.advance(hashes + 1);
@@ -109,7 +110,8 @@ impl Lexer {
         }
     }
 
-    /// A character, or a lifetime: `'a'` has a second quote where `'a` has none.
+    /// Skips a character literal, or emits the quote that starts a lifetime. The literal `'a'` has a closing quote, and
+    /// the lifetime `'a` does not.
     fn quote(&mut self) {
         match (self.peek(1), self.peek(2)) {
             (Some('\\'), _) => {

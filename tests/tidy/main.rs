@@ -1,7 +1,7 @@
-//! What holds for the source itself: the walls between crates, names, comments, documents, the wire's numbers.
+//! Checks of the source tree itself: dependency boundaries, names, comments, documents and protobuf field numbers.
 //!
-//! Ordinary tests. Each reads the tree as it is and names file and line of what it objects to. A rule with an
-//! exception carries the exception's reason beside it.
+//! They are ordinary tests. Each reads the working tree and reports the file and line of every violation. Where a rule
+//! has an exception, the reason is written beside it.
 #![forbid(unsafe_code)]
 
 mod cycles;
@@ -14,7 +14,7 @@ mod paths;
 mod stored;
 mod walls;
 
-/// Fails with every objection at once.
+/// Fails the test if there are any violations of `rule`, and lists all of them.
 fn assert_clean(rule: &str, objections: &[String]) {
     assert!(objections.is_empty(), "{rule}:\n  {}", objections.join("\n  "));
 }

@@ -1,5 +1,5 @@
-//! Names: ECS's words for things, and no words that say nothing. Only names that are given here count, not those of
-//! other people's crates that are used.
+//! Checks that names use ECS's terms and avoid meaningless words, and that tests do not sleep. Only names defined in
+//! this repository are checked, not those of third-party crates.
 
 use super::assert_clean;
 use super::files::{SourceFile, rust};
@@ -8,7 +8,7 @@ use super::lexer::{Token, is_word, tokens};
 const BANNED: [&str; 9] = ["pod", "pods", "master", "manager", "helper", "helpers", "util", "utils", "misc"];
 const BANNED_PREFIXES: [&str; 3] = ["handle_", "process_", "do_"];
 
-/// A name that a file gives to something.
+/// A name that a source file defines, with its line number.
 struct Given {
     name: String,
     line: usize,
@@ -32,13 +32,13 @@ fn names_are_those_of_ecs() {
 fn no_test_sleeps() {
     let mut objections = Vec::new();
     for file in rust() {
-        // Where the clock is paused or simulated, sleeping costs nothing and races with nothing.
+        // With a paused or simulated clock, sleeping takes no real time and causes no races.
         let is_simulated =
             file.path.contains("/simulated/") || file.path.starts_with("controller/tests/simulation/");
         if file.text.contains("start_paused") || is_simulated {
             continue;
         }
-        // Waiting for a condition is made of pauses.
+        // The harness's polling loop has to sleep between attempts.
         if file.path == "tests/src/harness/wait.rs" {
             continue;
         }
@@ -50,9 +50,9 @@ fn no_test_sleeps() {
     assert_clean("wait for a condition with a deadline, or pause the clock", &objections);
 }
 
-/// The line from which on a file is test code.
+/// Returns the line at which a file's test code starts, or `usize::MAX` if it has none.
 fn first_test_line(file: &SourceFile) -> usize {
-    // The test application is a program, not a test.
+    // The test application in `tests/app` is an ordinary binary, not test code.
     let is_program = file.path.starts_with("tests/app/");
     let is_test =
         file.path.starts_with("tests/") || file.path.ends_with("/tests.rs") || file.path.contains("/tests/");
@@ -62,12 +62,12 @@ fn first_test_line(file: &SourceFile) -> usize {
     if is_program {
         return usize::MAX;
     }
-    // What else is there for tests alone stands among the rest.
+    // Search for `mod tests` specifically, because other `#[cfg(test)]` items can appear among the production code.
     let marker = file.text.find("#[cfg(test)]\nmod tests");
     marker.map_or(usize::MAX, |at| file.text[..at].lines().count() + 1)
 }
 
-/// Names after `fn`, `struct` and their like, bound by `let`, and of public fields.
+/// Returns the names that the tokens define: items such as `fn` and `struct`, `let` bindings, and public fields.
 fn given_names(tokens: &[Token]) -> Vec<Given> {
     const KEYWORDS: [&str; 9] = ["fn", "struct", "enum", "trait", "type", "mod", "const", "static", "let"];
     let mut given = Vec::new();
@@ -90,7 +90,7 @@ fn after_modifiers(tokens: &[Token], index: usize) -> Option<&Token> {
     if is_modifier { tokens.get(index + 1) } else { Some(token) }
 }
 
-/// `pub name:` and `pub(crate) name:`.
+/// Returns the field name in `pub name:` or `pub(crate) name:`. `index` is the position after `pub`.
 fn public_field(tokens: &[Token], mut index: usize) -> Option<&Token> {
     if tokens.get(index)?.text == "(" {
         index += tokens[index..].iter().position(|token| token.text == ")")? + 1;
@@ -105,7 +105,7 @@ fn is_banned(name: &str) -> bool {
         || BANNED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// The words of a snake, camel or shouting name, in lower case.
+/// Splits a name in `snake_case`, `CamelCase` or `SCREAMING_CASE` into lower-case words.
 fn segments(name: &str) -> Vec<String> {
     let mut segments = vec![String::new()];
     let mut previous_lower = false;

@@ -1,7 +1,8 @@
-//! The wire's numbers are for ever: a number once given to a field or an enum value never means something else.
+//! Checks that protobuf field and enum numbers are permanent: a number that was once assigned never gets another
+//! meaning.
 //!
-//! `proto.lock` lists every number ever given. A field that goes has to leave a `reserved` behind. What is new is
-//! written there by `make proto-lock`; nothing else may change in it.
+//! `proto.lock` lists every number that was ever assigned. A removed field must leave a `reserved` statement.
+//! `make proto-lock` adds new numbers to the lock file, and nothing else in it may change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,14 +12,14 @@ use prost_reflect::DescriptorPool;
 use super::assert_clean;
 use super::files::root;
 
-/// A type's full name and a number in it, to the name the number has.
+/// Maps a protobuf type's full name and a number to the name of the field or enum value with that number.
 type Numbers = BTreeMap<(String, i32), String>;
 
-/// What the schema says now.
+/// The numbers and types of the current protobuf schema.
 #[derive(Default)]
 struct Schema {
     numbers: Numbers,
-    /// Numbers that are reserved, as ranges with both ends in them.
+    /// The reserved numbers, as a type name and an inclusive range.
     reserved: Vec<(String, i32, i32)>,
     types: Vec<String>,
 }
@@ -40,7 +41,7 @@ fn no_number_of_the_wire_is_used_twice() {
     assert_clean("the numbers of the schema", &objections);
 }
 
-/// What may not happen to a number that was given before.
+/// Returns a violation for each locked number that was renamed, or was removed without being reserved.
 fn changes(schema: &Schema, locked: &Numbers) -> Vec<String> {
     let change = |(key, name): (&(String, i32), &String)| {
         let (kind, number) = key;

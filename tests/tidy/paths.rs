@@ -1,18 +1,18 @@
-//! The paths that a Rust file names: `use` trees opened up, `crate`, `self` and `super` followed, inline paths too.
+//! Extracts the paths that a Rust file refers to, both in `use` trees and inline, and resolves `self` and `super`.
 
 use super::lexer::{Token, is_word, tokens};
 
-/// A path such as `berth_controller::api::cluster`, and the line it is on.
+/// A path such as `berth_controller::api::cluster`, with its line number.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Named {
     pub(crate) path: Vec<String>,
     pub(crate) line: usize,
 }
 
-/// Every path of two words or more in a file, and every single word that a `use` takes.
+/// Returns every path of two or more segments in a source file, and every single-segment path in a `use`.
 ///
-/// `file` is the file's own module path from the crate's root (`["api", "cluster"]`); paths into the own crate start
-/// with `crate`.
+/// `file` is the file's module path from the crate root, such as `["api", "cluster"]`. Paths that start with `self` or
+/// `super` are rewritten to start with `crate`.
 pub(crate) fn named(source: &str, file: &[String]) -> Vec<Named> {
     let tokens = tokens(source);
     let mut found = Vec::new();
@@ -32,7 +32,7 @@ pub(crate) fn named(source: &str, file: &[String]) -> Vec<Named> {
     found
 }
 
-/// One `use` tree from `at` on; returns where it ends.
+/// Parses one `use` tree that starts at the token `at`, and returns the position after it.
 fn tree(tokens: &[Token], mut at: usize, prefix: &[String], found: &mut Vec<Named>) -> usize {
     let mut path = prefix.to_vec();
     let line = tokens.get(at).map_or(0, |token| token.line);
@@ -80,8 +80,8 @@ fn text(tokens: &[Token], at: usize) -> &str {
     tokens.get(at).map_or("", |token| token.text.as_str())
 }
 
-/// `self` and `super` as paths from the crate's root. A module inside the file (of tests, mostly) is not counted as a
-/// level: walls stand between folders, so one level within a file makes no difference.
+/// Rewrites a path that starts with `self` or `super` to start at the crate root. Inline modules (mostly `mod tests`)
+/// do not count as a level: import boundaries lie between directories, so one level within a file makes no difference.
 fn resolve(path: Vec<String>, file: &[String]) -> Vec<String> {
     let supers = path.iter().take_while(|word| *word == "super").count();
     if supers == 0 && path.first().is_none_or(|first| first != "self") {

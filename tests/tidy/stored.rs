@@ -1,7 +1,8 @@
-//! The names in the log and in snapshots never change, and each has the feature level that introduced it.
+//! Checks that the field and variant names in the Raft log and in snapshots never change, and that each has the feature
+//! level that introduced it.
 //!
-//! `stored.lock` lists every field and variant of the model's stored types. `make stored-lock` adds the new ones with the level
-//! of this build. A type that moves to another module is renamed there by hand.
+//! `stored.lock` lists every field and variant of the model's stored types. `make stored-lock` adds new names with this
+//! build's feature level. When a type moves to another module, rename it in the lock file by hand.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,14 @@ use super::assert_clean;
 use super::files::{SourceFile, root, rust};
 use super::walls::module_path;
 
-/// The feature level of the newest recorded format. The lock has it for everything that is older, and nothing new may use it.
+/// The feature level of the newest recorded storage format. The lock file uses it for all older names too, and new
+/// names must have a higher level.
 const RELEASED_LEVEL: u32 = 17;
 
-/// A type or a variant with fields, and a name in it.
+/// The name of a stored type or struct variant, and the name of one of its fields or variants.
 type Name = (String, String);
 
-/// For each name, whether data that lacks it can be read.
+/// Maps each stored name to whether data that lacks it can still be deserialised.
 type Names = BTreeMap<Name, bool>;
 
 #[test]
@@ -39,7 +41,8 @@ fn stored_names_are_locked_with_their_levels() {
     assert_clean("the names of stored types", &objections);
 }
 
-/// What would keep old data from being read, or an old controller from applying the log.
+/// Returns the changes to stored names that would prevent old data from being read, or an old controller from applying
+/// the Raft log.
 fn changes(names: &Names, locked: &BTreeMap<Name, u32>, known: u32) -> Vec<String> {
     let gone = locked.keys().filter(|name| !names.contains_key(name));
     let mut objections: Vec<_> =
@@ -74,7 +77,8 @@ fn known_level(files: &[SourceFile]) -> u32 {
     value.and_then(|value| value.trim_end_matches(';').parse().ok()).expect("`KNOWN` is a number")
 }
 
-/// The fields and variants of the top-level types that derive both of serde's traits. It relies on rustfmt's indentation.
+/// Returns the fields and variants of the file's top-level types that derive both `Serialize` and `Deserialize`. Relies
+/// on rustfmt's indentation.
 fn stored_names(file: &SourceFile) -> Names {
     let module = module_path(&file.path).join("::");
     let mut names = Names::new();
@@ -103,7 +107,7 @@ fn stored_names(file: &SourceFile) -> Names {
                 let is_field = rest == ":";
                 variant = if text.ends_with('{') { name.to_owned() } else { String::new() };
                 names.insert((owner.clone(), name.to_owned()), is_optional || !is_field);
-                // A variant whose fields fit on its line.
+                // Collect the fields of a struct variant that is written on a single line.
                 let inline = text.split_once(" { ").map_or("", |(_, fields)| fields);
                 for (field, kind) in inline.split(", ").filter_map(|field| field.split_once(": ")) {
                     names.insert((format!("{owner}::{name}"), field.to_owned()), kind.starts_with("Option<"));
@@ -118,7 +122,7 @@ fn stored_names(file: &SourceFile) -> Names {
     names
 }
 
-/// The identifier that a word begins with, and what follows it.
+/// Splits a word into its leading identifier and the rest.
 fn split_name(word: &str) -> (&str, &str) {
     let word = word.trim_start_matches("r#");
     word.split_at(word.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(word.len()))

@@ -1,4 +1,5 @@
-//! The walls between the crates, and between the parts of the controller. ARCHITECTURE.md says why each stands.
+//! Enforces the dependency boundaries between crates, and between the modules of the controller. ARCHITECTURE.md
+//! describes them.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use super::assert_clean;
 use super::files::{SourceFile, root, rust};
 use super::paths::{Named, named};
 
-/// Which crates of the workspace a crate may depend on. A crate that is not here may not exist.
+/// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
 pub(crate) const WORKSPACE: [(&str, &[&str]); 11] = [
     ("proto", &[]),
     ("model", &["berth-proto"]),
@@ -24,14 +25,14 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 11] = [
     ("tests/app", &[]),
 ];
 
-/// Other people's crates that a crate may never depend on.
+/// The third-party crates that each crate must not depend on.
 const FOREIGN: [(&str, &[&str]); 3] = [
     ("model", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
     ("ctl", &["openraft", "sled", "bollard"]),
     ("process", &["openraft", "sled", "bollard"]),
 ];
 
-/// A part of the tree, what its files may not name, and what is excepted.
+/// An import rule: a part of the source tree, the paths that its files must not use, and the files that are exempt.
 struct Wall {
     part: &'static str,
     never: &'static [&'static str],
@@ -42,7 +43,8 @@ const NOT_IN_RECONCILERS: &[&str] =
     &["crate::api", "crate::session", "openraft", "sled", "tonic", "hyper", "std::net", "tokio::net"];
 
 const WALLS: &[Wall] = &[
-    // A planner or an `apply` that could do IO, read a clock or iterate in a random order would not replay.
+    // Planners and `apply` must be deterministic to be replayed, so the model must not do I/O, read a clock or iterate
+    // in random order.
     Wall {
         part: "model/src",
         never: &[
@@ -65,7 +67,7 @@ const WALLS: &[Wall] = &[
         never: &["crate::services", "crate::reconcile", "crate::session", "openraft", "sled"],
         except: &[],
     },
-    // It knows how a call is spelled, and nothing of what it means.
+    // The protocol layer knows how calls are encoded, but nothing about their meaning.
     Wall {
         part: "controller/src/protocol",
         never: &["berth_model", "crate::reconcile", "crate::session", "openraft", "sled"],
@@ -84,7 +86,7 @@ const WALLS: &[Wall] = &[
     },
     Wall {
         part: "controller/src/services",
-        // A guard of a `watch` channel that lives across a call can deadlock. The feed hands out owned views.
+        // Holding a `watch` channel's guard across a call can deadlock, so services use the feed's owned views instead.
         never: &["crate::session", "crate::protocol", "openraft", "sled", "tokio::sync::watch"],
         except: &[],
     },
@@ -147,7 +149,7 @@ fn breaches(file: &SourceFile, never: &[&str]) -> Vec<String> {
     named(&file.text, &module_path(&file.path)).iter().filter_map(breach).collect()
 }
 
-/// `controller/src/api/auth.rs` is `["api", "auth"]`.
+/// Converts a file path to a module path. For example, `controller/src/api/auth.rs` becomes `["api", "auth"]`.
 pub(crate) fn module_path(path: &str) -> Vec<String> {
     let inside = path.split_once("/src/").map_or(path, |(_, inside)| inside).trim_end_matches(".rs");
     inside.split('/').filter(|part| !["lib", "main"].contains(part)).map(str::to_owned).collect()
@@ -169,14 +171,15 @@ fn manifest(folder: &str) -> toml::Table {
 // === impl Wall ===
 
 impl Wall {
-    /// Tests may read their fixtures: they are not what a wall protects.
+    /// Returns whether this import rule applies to a file. Test files are exempt, so that they can read their fixtures.
     fn holds_for(&self, path: &str) -> bool {
         let is_test = path.ends_with("/tests.rs") || path.contains("/tests/");
         !is_test && is_part(path, self.part) && !self.except.iter().any(|part| is_part(path, part))
     }
 }
 
-/// A part is a file without its ending, a folder, or both. `*` matches any one name.
+/// Returns whether the file `path` belongs to `part`, which names a file without its extension, a directory, or both.
+/// `*` matches any one path segment.
 fn is_part(path: &str, part: &str) -> bool {
     let mut names = path.trim_end_matches(".rs").split('/');
     part.split('/').all(|wanted| names.next().is_some_and(|name| wanted == "*" || wanted == name))

@@ -1,4 +1,5 @@
-//! What a host's credential and the shared key may do for another host. The test plays the agents itself.
+//! Tests that neither a host's credential nor the shared agent key can act for another host. The test itself acts as
+//! the agents.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ fn signer(fleet: &Fleet, host: &str, component: Component) -> Signer {
 
 type Session = Streaming<wire::ControllerMessage>;
 
-/// Opens a session, which sends heartbeats until it is dropped.
+/// Opens an agent session, which sends heartbeats until it is dropped.
 async fn session(channel: &Channel, signer: Signer, hello: wire::Hello) -> Result<Session, Status> {
     let ticks = tokio::time::interval(Duration::from_millis(250));
     let heartbeats = stream::unfold(ticks, |mut ticks| async move {
@@ -120,7 +121,7 @@ async fn a_credential_is_valid_only_for_its_own_host() {
     assert_denied(secrets(&b, &proof_b, &request).await);
     let as_own = wire::GetContainerSecretsRequest { container_instance_id: proof_b.id(), ..request.clone() };
     assert!(secrets(&b, &proof_b, &as_own).await.is_err());
-    // Not even with the secret from the ledger of `a`.
+    // Other credentials are denied even when they present the instance proof (the secret in the ledger) of host `a`.
     for other in [&b, &shared, &signer(&fleet, "a", Component::Proxy)] {
         assert_denied(secrets(other, &proof_a, &request).await);
         assert_denied(open(other, &proof_a, "default").await);

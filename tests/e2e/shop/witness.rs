@@ -1,4 +1,5 @@
-//! What observes the shop from outside Berth: a client that records acknowledged orders, and a watcher of the engines.
+//! Observes the shop example from outside Berth: a client records acknowledged orders, and a watcher polls Docker for
+//! running databases.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::LATER;
 
-/// Leaves most of the processors to the cluster.
+/// The interval between the observer's requests, chosen to leave most of the CPU to the system under test.
 const PACE: Duration = Duration::from_millis(200);
 
 pub(super) struct Witness {
@@ -23,7 +24,7 @@ pub(super) struct Witness {
     watcher: Client,
 }
 
-/// The running PostgreSQL containers, each with the number of its engine.
+/// Returns the running PostgreSQL containers, each with the index of its Docker daemon.
 pub(super) fn databases(engines: &[Engine]) -> Result<BTreeSet<(usize, String)>> {
     let mut found = BTreeSet::new();
     for (host, engine) in engines.iter().enumerate() {
@@ -50,7 +51,8 @@ impl Witness {
             std::thread::park_timeout(PACE);
             let mut running = databases(&engines)?;
             if running.len() > 1 {
-                // Engines are queried in turn. Containers that are in both passes did run at the same time.
+                // The Docker daemons are queried one after another, so only containers seen in both passes certainly
+                // ran at the same time.
                 running = &running & &databases(&engines)?;
             }
             ensure!(running.len() <= 1, "two databases are running: {running:?}");
@@ -59,7 +61,8 @@ impl Witness {
         Self { proxies, acknowledged, writer, watcher }
     }
 
-    /// Waits until orders are accepted again. The database then has to hold every order that was ever acknowledged.
+    /// Waits until the shop accepts orders again, then asserts that the database holds every order that was ever
+    /// acknowledged.
     pub(super) async fn verify(&self, step: &str) {
         let before = self.acknowledged.lock().len();
         let (acknowledged, stored) = until(&format!("orders are accepted after {step}"), LATER, async || {

@@ -1,4 +1,5 @@
-//! Tasks of hosts whose network is not trusted: what they say to each other cannot be read there, and is said in no other way.
+//! Tests of task network encryption: traffic between tasks on different hosts goes through WireGuard, and never falls
+//! back to plain text.
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -8,11 +9,11 @@ use berth_tests::harness::wait::until;
 
 use super::{SOON, echo, left_on_host, reach_each_other, start};
 
-/// Where hosts listen for each other; operators open it.
+/// The UDP port on which hosts accept WireGuard traffic. Operators have to open it in their firewalls.
 const PORT: &str = "7412";
 
-/// Asks a task something, and listens at a link of the host meanwhile: how many packets went through the tunnel there, and in
-/// how many the question can be read.
+/// A Python script that sends an HTTP request to a task while it captures packets on one of the host's interfaces. It
+/// prints the number of WireGuard packets, and the number of packets that contain the request in plain text.
 const EAVESDROP: &str = "
 import ctypes, os, socket, sys
 address, link, port = sys.argv[1], sys.argv[2], int(sys.argv[3])
@@ -41,7 +42,8 @@ fn encrypted() -> Builder {
     Fleet::builder().controllers(1).on_hosts().controller_flag("--task-network-encryption")
 }
 
-/// How many packets went through the tunnel at a link, and in how many can be read what was asked.
+/// Sends a request from a task while capturing on the host's interface `link`. Returns the number of WireGuard packets,
+/// and the number of packets that contain the request in plain text.
 fn eavesdrop(fleet: &Fleet, from: &ecs::Task, address: &str, link: &str) -> (u32, u32) {
     let line = ["python3", "-c", EAVESDROP, address, link, PORT];
     let printed = fleet.in_task(from, &line).expect("answered");
@@ -63,7 +65,7 @@ async fn what_tasks_say_to_each_other_cannot_be_read_between_their_hosts() {
     let (here, here_address) = start(&fleet, 0, &[]).await;
     let (there, there_address) = start(&fleet, 1, &[]).await;
     reach_each_other(&fleet, (&here, &here_address), (&there, &there_address));
-    // More than fits into a packet of the tunnel.
+    // The payload is larger than the WireGuard tunnel's MTU.
     echo(&fleet, &here, &there_address, "4000").unwrap();
 
     let (sealed, readable) = eavesdrop(&fleet, &here, &there_address, "eth0");
@@ -120,7 +122,7 @@ async fn a_host_without_wireguard_gets_no_tasks_that_would_speak_in_the_clear() 
     assert!(refused.contains("ATTRIBUTE"), "{refused}");
     fleet.allow("install wireguard-tools");
 
-    // What a host has of tunnels goes when it is asked to give everything back.
+    // `--remove-task-network` also removes the host's WireGuard interface, which ends its `wireguard-go` process.
     let _ = start(&fleet, 0, &[]).await;
     fleet.kill(Member::Agent(0));
     let is_running =

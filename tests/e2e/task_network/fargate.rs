@@ -1,4 +1,4 @@
-//! Tasks of FARGATE: they run beside all others, and keep off their host.
+//! Tests of Fargate tasks, which run on the same hosts as other tasks but cannot reach their host.
 
 use anyhow::{Context, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -19,7 +19,7 @@ fn network() -> ecs::NetworkConfiguration {
     ecs::NetworkConfiguration { awsvpc_configuration: Some(network) }
 }
 
-/// The first on FARGATE, and the others on FARGATE_SPOT.
+/// Returns a capacity provider strategy that places the first task on FARGATE and all others on FARGATE_SPOT.
 fn strategy() -> Vec<ecs::CapacityProviderStrategyItem> {
     let item = |(provider, base): (&str, i32)| ecs::CapacityProviderStrategyItem {
         capacity_provider: Some(provider.to_owned()),
@@ -60,7 +60,7 @@ async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
     echo(&fleet, &beside, &host, "56").expect("other tasks reach their host");
     assert!(echo(&fleet, &task, &host, "56").is_err(), "this one does not");
 
-    // Whoever makes a cluster for them needs no hosts in it.
+    // A cluster that runs only Fargate tasks needs no container instances.
     let cluster = Some("elsewhere".to_owned());
     let request = ecs::CreateClusterRequest { cluster_name: cluster.clone(), ..Default::default() };
     fleet.api().clusters.create_cluster(request).await.expect("made");

@@ -1,4 +1,5 @@
-//! Tasks of FARGATE in sandboxes of gVisor: their containers are together, and the kernel that they see is not the host's.
+//! Tests of Fargate tasks in gVisor sandboxes: a task's containers share one sandbox, and see gVisor's kernel instead
+//! of the host's.
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -11,7 +12,8 @@ use super::SOON;
 
 const DEFINITION: &str = "boxed";
 
-/// A server, one that writes to a volume, and one that does nothing but wait for commands.
+/// Returns a task definition with three containers: a server, a writer that writes to a shared volume, and an idle
+/// container for running commands.
 fn definition() -> String {
     let shell = |name: &str, script: &str| {
         json!({
@@ -39,7 +41,7 @@ fn definition() -> String {
     .to_string()
 }
 
-/// What a shell in the task prints.
+/// Runs a shell script in the task's `tool` container, and returns its output.
 async fn inside(fleet: &Fleet, task: &str, script: &str) -> Result<String> {
     let line = ["exec", task, "--force", "-c", "tool", "--", "/bin/busybox", "sh", "-c", script];
     fleet.berth(&line).await
@@ -70,7 +72,8 @@ async fn register(fleet: &Fleet) {
     fleet.berth(&["task-definition", "register", "-f", &path]).await.expect("registered");
 }
 
-/// What every level promises: nothing of the host, and nothing of other tasks.
+/// Asserts what every isolation level guarantees: the task cannot reach its host, see the Docker socket or the host's
+/// processes, or mount file systems.
 async fn is_apart(fleet: &Fleet, task: &str) {
     let ask = async |script: &str| inside(fleet, task, script).await;
     let host = fleet.address(Member::Agent(0));
@@ -128,7 +131,7 @@ async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
     let environment = ask("env").await.expect("an environment");
     assert!(!environment.contains("BERTH_SANDBOX"), "{environment}");
     is_apart(&fleet, &id).await;
-    // From elsewhere it is reached like any other.
+    // A sandboxed task is reachable from outside at its address, like any other task.
     let url = format!("http://{address}:8080/healthz");
     fleet
         .on_host(Member::Agent(0), &["curl", "--silent", "--fail", "--max-time", "5", &url])
@@ -140,7 +143,7 @@ async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
     });
     logs.await;
 
-    // One container uses more than the task may, and all of them end.
+    // When one container exceeds the task's memory limit, all containers in the sandbox are killed.
     let eat = "dd if=/dev/zero of=/dev/null bs=900M count=1";
     let _ = tokio::time::timeout(SOON, ask(eat)).await;
     let stopped = until("the task has ended", SOON, async || {

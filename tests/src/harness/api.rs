@@ -1,4 +1,4 @@
-//! The gRPC API of one controller, signed with the administrator's key.
+//! Clients for the gRPC API of one controller, which sign requests with the administrator's key.
 
 mod retry;
 
@@ -41,66 +41,53 @@ use retry::Retrying;
 
 type Signed = InterceptedService<Retrying, Bounded>;
 
-/// Longer than a controller lets any call take: one that takes longer will never be answered.
+/// The deadline of each call. It is longer than any of the controller's own deadlines, so a call that exceeds it will
+/// never get a response.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How many ids the Describe operations take in one call.
+/// The maximum number of ids that a Describe operation accepts in one call.
 const DESCRIBE_MAX: usize = 100;
 
-/// Signs every call and sets its deadline.
+/// An interceptor that signs every call and sets its deadline.
 #[derive(Clone, Debug)]
 pub struct Bounded(Signer);
 
-/// See the module. Cheap to clone. Clients that few tests use are boxed, because many futures hold an `Api`.
+/// The gRPC clients for one controller. Cheap to clone. Rarely used clients are boxed, because many futures hold an
+/// `Api`.
 #[derive(Clone, Debug)]
 pub struct Api {
-    /// Clusters.
     pub clusters: ClustersClient<Signed>,
-    /// Task definitions.
     pub task_definitions: TaskDefinitionsClient<Signed>,
-    /// Services.
     pub services: ServicesClient<Signed>,
-    /// Service deployments and revisions.
+    /// The client for service deployments and service revisions.
     pub service_deployments: ServiceDeploymentsClient<Signed>,
-    /// Task sets.
     pub task_sets: TaskSetsClient<Signed>,
-    /// Capacity providers.
     pub capacity_providers: CapacityProvidersClient<Signed>,
-    /// Machine drivers and groups.
+    /// The client for machine drivers and their Auto Scaling groups.
     pub capacity: CapacityClient<Signed>,
-    /// Load balancers.
     pub load_balancers: LoadBalancersClient<Signed>,
-    /// Their ports.
     pub listeners: ListenersClient<Signed>,
-    /// The rules of listeners.
+    /// The client for the rules of load balancer listeners.
     pub rules: Box<RulesClient<Signed>>,
-    /// What they forward to.
     pub target_groups: TargetGroupsClient<Signed>,
-    /// Security groups.
     pub security_groups: Box<SecurityGroupsClient<Signed>>,
-    /// Cloud Map's namespaces.
+    /// The client for Cloud Map namespaces.
     pub namespaces: Box<discovery::namespaces_client::NamespacesClient<Signed>>,
-    /// Cloud Map's services.
+    /// The client for Cloud Map services.
     pub discovery_services: Box<discovery::services_client::ServicesClient<Signed>>,
-    /// Cloud Map's instances.
+    /// The client for Cloud Map instances.
     pub discovery_instances: Box<discovery::instances_client::InstancesClient<Signed>>,
-    /// Tasks.
     pub tasks: TasksClient<Signed>,
-    /// Container instances.
     pub instances: ContainerInstancesClient<Signed>,
-    /// Metrics.
     pub metrics: MetricsClient<Signed>,
-    /// Repositories and images.
+    /// The client for ECR repositories and images.
     pub registries: RegistriesClient<Signed>,
-    /// Rules and events.
     pub events: EventBridgeClient<Signed>,
-    /// CloudFormation.
+    /// The client for CloudFormation stacks.
     pub stacks: StacksClient<Signed>,
-    /// Log groups.
     pub logs: LogsClient<Signed>,
-    /// Certificates.
     pub certificates: CertificatesClient<Signed>,
-    /// What ECS has no word for.
+    /// The client for Berth's administrative operations, which have no ECS equivalent.
     pub admin: AdminClient<Signed>,
 }
 
@@ -116,7 +103,8 @@ impl Interceptor for Bounded {
 // === impl Api ===
 
 impl Api {
-    /// The API as served at `address` (`host:port`). Connects when first used, and again when the connection breaks.
+    /// Creates clients for the controller at `address` (`host:port`). They connect on first use, and reconnect if the
+    /// connection breaks.
     #[must_use]
     pub fn at(address: &str, identity: &AdminIdentity) -> Self {
         let channel = Retrying(Connector::tcp(Some(identity.ca_pem.clone())).channel(address));
@@ -162,19 +150,13 @@ impl Api {
         }
     }
 
-    /// The members of the controllers' own cluster.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Returns the controllers that are members of the Raft cluster.
     pub async fn controllers(&self) -> Result<Vec<Controller>> {
         let reply = self.admin.clone().list_controllers(ListControllersRequest {}).await;
         Ok(reply.context("ListControllers")?.into_inner().controllers)
     }
 
-    /// The cluster `default`.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Describes the ECS cluster `default`.
     pub async fn cluster(&self) -> Result<ecs::Cluster> {
         let reply = self.clusters.clone().describe_clusters(ecs::DescribeClustersRequest::default()).await;
         reply
@@ -185,20 +167,14 @@ impl Api {
             .context("there is no cluster `default`")
     }
 
-    /// One service.
-    ///
-    /// # Errors
-    /// When the call fails or there is none of this name.
+    /// Describes the service with this name. Returns an error if it does not exist.
     pub async fn service(&self, name: &str) -> Result<ecs::Service> {
         let request = ecs::DescribeServicesRequest { services: vec![name.to_owned()], ..Default::default() };
         let reply = self.services.clone().describe_services(request).await.context("DescribeServices")?;
         reply.into_inner().services.pop().with_context(|| format!("there is no service {name}"))
     }
 
-    /// All tasks that are meant to run, of one service or (`None`) of the whole cluster.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Returns all tasks whose desired status is RUNNING, in one service or, with `None`, in the whole cluster.
     pub async fn tasks(&self, service: Option<&str>) -> Result<Vec<ecs::Task>> {
         let mut arns = Vec::new();
         let mut request =
@@ -219,28 +195,19 @@ impl Api {
         Ok(tasks)
     }
 
-    /// Tasks by id or ARN, whatever became of them.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Describes tasks by id or ARN, including stopped tasks.
     pub async fn describe_tasks(&self, tasks: Vec<String>) -> Result<Vec<ecs::Task>> {
         let request = ecs::DescribeTasksRequest { tasks, ..Default::default() };
         Ok(self.tasks.clone().describe_tasks(request).await.context("DescribeTasks")?.into_inner().tasks)
     }
 
-    /// One task by id or ARN, whatever became of it.
-    ///
-    /// # Errors
-    /// When the call fails or nobody knows it.
+    /// Describes one task by id or ARN, even if it has stopped. Returns an error if it does not exist.
     pub async fn task(&self, task: &str) -> Result<ecs::Task> {
         let found = self.describe_tasks(vec![task.to_owned()]).await?;
         found.into_iter().next().with_context(|| format!("there is no task {task}"))
     }
 
-    /// Every container instance of the cluster.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Describes the container instances of the default cluster.
     pub async fn instances(&self) -> Result<Vec<ecs::ContainerInstance>> {
         let list = ecs::ListContainerInstancesRequest::default();
         let list = self.instances.clone().list_container_instances(list).await;
@@ -255,7 +222,7 @@ impl Api {
     }
 }
 
-/// The last part of an ARN.
+/// Returns the resource id of an ARN, which is the part after the last `/`.
 #[must_use]
 pub fn id_of(arn: &str) -> &str {
     arn.rsplit('/').next().unwrap_or(arn)

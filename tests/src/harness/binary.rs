@@ -1,13 +1,15 @@
-//! Where the programs under test are.
+//! Locates the binaries under test.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// The path of a program of the workspace: in `BERTH_BIN_DIR`, else in the folder that this program was built into.
+/// Returns the path of a workspace binary: in `BERTH_BIN_DIR` if that is set, otherwise in the target directory of the
+/// running executable.
 ///
 /// # Errors
-/// When it is not there: `cargo test` builds the programs of the test's own package only, `make test` all of them.
+/// If the binary does not exist. `cargo test` builds only the binaries of the test's own package, while `make test`
+/// builds all of them.
 pub fn path(name: &str) -> Result<PathBuf> {
     let path = folder()?.join(name);
     ensure!(
@@ -27,7 +29,8 @@ fn folder() -> Result<PathBuf> {
     Ok(folder.to_owned())
 }
 
-/// The folder that cargo puts programs into: a test is one deeper, a program such as `berth-bench` is among them.
+/// Returns the directory that Cargo puts binaries into, given the running executable. A test is one level deeper, in
+/// `deps`, while a binary such as `berth-bench` is directly in it.
 fn profile_folder(own: &Path) -> Option<&Path> {
     let folder = own.parent()?;
     if folder.file_name()? == "deps" { folder.parent() } else { Some(folder) }

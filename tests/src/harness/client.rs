@@ -1,4 +1,4 @@
-//! Clients that never stop asking, and notice whatever goes wrong.
+//! Background clients that send requests continuously and record every failure.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -16,22 +16,22 @@ use tonic_prost::ProstCodec;
 
 use crate::harness::fleet::{Calls, HOST};
 
-/// What a client saw that never stops asking.
+/// The results that a background [`Client`] has recorded.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// How often it was answered.
+    /// The number of successful requests.
     pub answers: usize,
-    /// What went wrong.
+    /// The error message of each failed request.
     pub failures: Vec<String>,
 }
 
-/// A port of this machine.
+/// Returns the loopback address with this port.
 #[must_use]
 pub fn here(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// A client on a thread of its own, until it is asked what it saw.
+/// A client that repeats a request on a background thread until [`Client::finish`] is called.
 #[derive(Debug)]
 pub struct Client {
     ends: Arc<AtomicBool>,
@@ -41,28 +41,30 @@ pub struct Client {
 // === impl Client ===
 
 impl Client {
-    /// Asks for `path` over and over, on one connection as long as that stays open.
+    /// Starts a client that repeatedly sends `GET path`, reusing its connection while that stays open.
     pub fn asks(at: impl Into<SocketAddr>, path: &'static str) -> Self {
         let (at, mut connection) = (at.into(), None);
         Self::start(move || ask(at, path, &mut connection))
     }
 
-    /// Sends something that may not be sent twice, over and over.
+    /// Starts a client that repeatedly sends `POST path`, a request that a proxy must not send twice.
     pub fn posts(at: impl Into<SocketAddr>, path: &'static str) -> Self {
         let (at, mut connection) = (at.into(), None);
         Self::start(move || exchange(at, ("POST", path), &mut connection).map(drop))
     }
 
-    /// Talks over and over on connections that have become another protocol, as WebSockets do.
+    /// Starts a client that repeatedly opens an upgraded HTTP connection, like a WebSocket, and exchanges messages on
+    /// it.
     pub fn talks(at: impl Into<SocketAddr>) -> Self {
         let at = at.into();
         Self::start(move || talk(at))
     }
 
-    /// Calls over and over, by gRPC and on one connection, and says something several times in each call.
+    /// Starts a client that repeatedly makes streaming gRPC calls on one connection, with several messages in each
+    /// call.
     ///
     /// # Panics
-    /// When there are no more threads.
+    /// If a runtime or a thread cannot be created.
     #[must_use]
     pub fn calls(calls: &Calls) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -79,7 +81,7 @@ impl Client {
         })
     }
 
-    /// One that asks, one whose answers take a while, one that posts, one that talks and one that calls.
+    /// Starts one client of each kind: fast GET, slow GET, POST, upgraded connection and streaming gRPC.
     #[must_use]
     pub fn of_each_kind(at: SocketAddr, calls: &Calls) -> [Self; 5] {
         [
@@ -91,7 +93,7 @@ impl Client {
         ]
     }
 
-    /// Does something over and over.
+    /// Starts a thread that calls `turn` repeatedly and records its successes and failures.
     pub fn start(mut turn: impl FnMut() -> Result<()> + Send + 'static) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&ends);
@@ -109,10 +111,10 @@ impl Client {
         Self { ends, thread }
     }
 
-    /// What it saw.
+    /// Stops the client and returns its results.
     ///
     /// # Panics
-    /// When it did.
+    /// If the client's thread panicked.
     #[must_use]
     pub fn finish(self) -> Seen {
         self.ends.store(true, Ordering::SeqCst);
@@ -120,26 +122,27 @@ impl Client {
     }
 }
 
-/// Asks once.
+/// Sends one GET request. `kept` holds the keep-alive connection between calls.
 ///
 /// # Errors
-/// When the answer is another than 200, or none.
+/// If there is no response, or its status is not 200.
 pub fn ask(at: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>) -> Result<()> {
     read(at, path, kept).map(drop)
 }
 
-/// What is answered, on a connection that is kept if it may be.
+/// Sends one GET request and returns the response body. `kept` holds the keep-alive connection between calls.
 ///
 /// # Errors
-/// When the answer is another than 200, or none.
+/// If there is no response, or its status is not 200.
 pub fn read(at: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>) -> Result<String> {
     exchange(at, ("GET", path), kept)
 }
 
-/// Sends a request with any method, and returns the body of the response.
+/// Sends a request with any method, and returns the response body. `kept` holds the keep-alive connection between
+/// calls.
 ///
 /// # Errors
-/// When there is no response, or its status is not 200.
+/// If there is no response, or its status is not 200.
 pub fn exchange(
     at: SocketAddr,
     (method, path): (&str, &str),
@@ -153,7 +156,8 @@ pub fn exchange(
             BufReader::new(stream)
         }
     };
-    // In one piece: what comes in several waits for the answer to the first.
+    // Send the request in one write. With several, Nagle's algorithm would delay the rest until the first is
+    // acknowledged.
     let said = if method == "POST" { "Content-Length: 5\r\n\r\nhello" } else { "\r\n" };
     let request = format!("{method} {path} HTTP/1.1\r\nHost: shop\r\n{said}");
     connection.get_mut().write_all(request.as_bytes()).context("send")?;
@@ -178,7 +182,7 @@ pub fn exchange(
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-/// One call, in which everything comes back.
+/// Makes one streaming gRPC call, and checks that every message is echoed.
 async fn call(channel: Channel) -> Result<()> {
     let mut client = Grpc::new(channel);
     client.ready().await.context("connect")?;
@@ -198,7 +202,7 @@ async fn call(channel: Channel) -> Result<()> {
     Ok(())
 }
 
-/// Talks for a while on a connection that has become another protocol, as a WebSocket does.
+/// Upgrades an HTTP connection, as a WebSocket client does, and checks that three lines are echoed on it.
 fn talk(at: SocketAddr) -> Result<()> {
     let stream = TcpStream::connect(at).context("connect")?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;

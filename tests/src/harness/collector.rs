@@ -1,4 +1,4 @@
-//! An OpenTelemetry collector that keeps the logs it is sent, for a test to read.
+//! A fake OpenTelemetry collector that stores the logs it receives, for tests to inspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,24 +16,23 @@ use parking_lot::Mutex;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, async_trait};
 
-/// Its clients prove themselves with this.
+/// The API key that the collector's clients must send in the `api-key` header.
 pub const KEY: &str = "let me in";
 
-/// How long calls get to end when it goes away.
+/// How long in-flight calls have to finish when the collector is stopped.
 const DRAIN: Duration = Duration::from_secs(10);
 
-/// A line that a container wrote.
+/// A container's log line, as the collector received it.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// What it wrote.
     pub text: String,
-    /// The same each time that the line is sent.
+    /// The `log.record.uid` attribute, which stays the same when a line is resent.
     pub uid: String,
-    /// What is known of the container.
+    /// The OpenTelemetry resource attributes that describe the container.
     pub resource: Arc<BTreeMap<String, String>>,
 }
 
-/// See the module.
+/// A fake OpenTelemetry collector that stores the log lines it receives.
 pub struct Collector {
     address: SocketAddr,
     kept: Kept,
@@ -49,10 +48,7 @@ struct Kept {
 // === impl Collector ===
 
 impl Collector {
-    /// A collector on loopback.
-    ///
-    /// # Errors
-    /// When it gets no port.
+    /// Starts a collector on a loopback port.
     pub fn start() -> Result<Self> {
         let address = SocketAddr::from(([127, 0, 0, 1], super::port::reserve()?));
         let mut collector = Self { address, kept: Kept::default(), serving: None };
@@ -60,16 +56,16 @@ impl Collector {
         Ok(collector)
     }
 
-    /// Where it is.
+    /// Returns the collector's URL.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// From now on nobody reaches it. What it has it keeps.
+    /// Stops serving, to simulate an outage. The lines received so far are retained.
     ///
     /// # Errors
-    /// When somebody holds it up.
+    /// If in-flight calls do not finish in time.
     pub async fn go_away(&mut self) -> Result<()> {
         match self.serving.take() {
             Some(serving) => serving.drain(DRAIN).await.context("stop the collector"),
@@ -77,10 +73,10 @@ impl Collector {
         }
     }
 
-    /// It can be reached again, where it was.
+    /// Starts serving at the collector's address, for example after [`Self::go_away`].
     ///
     /// # Errors
-    /// When somebody else has its port.
+    /// If another process has taken the port.
     pub fn come_back(&mut self) -> Result<()> {
         let listen = net::bind(self.address).context("listen as a collector")?;
         self.address = listen.local_addr()?;
@@ -95,19 +91,21 @@ impl Collector {
         Ok(())
     }
 
-    /// Once it has so many lines it takes no more, and asks its clients to wait.
+    /// Sets the number of stored lines at which the collector starts to reject exports as `Unavailable`. `None` removes
+    /// the limit.
     pub fn take_at_most(&self, lines: Option<usize>) {
         *self.kept.most.lock() = lines;
     }
 
-    /// What the containers of a service, or of a family without one, wrote, in the order in which it came, repetitions included.
+    /// Returns the log lines of a service in order of arrival, including duplicates. For tasks without a service,
+    /// `service` is the task definition family.
     #[must_use]
     pub fn all_lines(&self, service: &str) -> Vec<Line> {
         let lines = self.kept.lines.lock();
         lines.iter().filter(|line| line.resource["service.name"] == service).cloned().collect()
     }
 
-    /// The same, each line where it came first.
+    /// Returns the log lines of a service in order of arrival, with only the first copy of each resent line.
     #[must_use]
     pub fn lines(&self, service: &str) -> Vec<Line> {
         let mut seen = BTreeSet::new();
@@ -150,7 +148,7 @@ fn texts(attributes: Vec<KeyValue>) -> BTreeMap<String, String> {
     attributes.into_iter().map(|attribute| (attribute.key, text(attribute.value))).collect()
 }
 
-/// Lists are written with commas.
+/// Converts an OpenTelemetry value to a string. The elements of an array are joined with commas.
 fn text(value: Option<AnyValue>) -> String {
     match value.and_then(|value| value.value) {
         Some(Value::StringValue(text)) => text,

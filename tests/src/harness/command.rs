@@ -1,10 +1,10 @@
-//! Running a program to its end. An error carries the whole command line and what it printed.
+//! Runs commands to completion. An error includes the full command line and its stderr.
 
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// What the command printed on stdout; an error when it failed.
+/// Runs the command and returns its stdout, or an error if it fails.
 pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -12,16 +12,16 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The same for a command line without spaces in its words.
+/// Runs a command line, split at whitespace, and returns its stdout. Arguments cannot contain spaces.
 pub fn run(line: &str) -> Result<String> {
     let mut words = line.split_whitespace();
     let program = words.next().context("an empty command")?;
     output(Command::new(program).args(words))
 }
 
-/// The process that `parent` forked, in this process's numbering.
+/// Returns the id of a child process of `parent`, as seen from this process's PID namespace.
 ///
-/// `nsenter` and `unshare` stay in front of the program they start in another process namespace.
+/// `nsenter` and `unshare` stay alive as the parent of the process that they start in another PID namespace.
 #[must_use]
 pub fn child_of(parent: u32) -> Option<u32> {
     let entries = std::fs::read_dir("/proc").ok()?;
@@ -35,7 +35,7 @@ fn parent_of(pid: u32) -> Option<u32> {
     status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
 }
 
-/// Sends a signal, such as `KILL`, to a process. That it is gone already is no error.
+/// Sends a signal, such as `KILL`, to a process. Does nothing if the process has already exited.
 pub fn signal(pid: u32, name: &str) {
     let _ = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).output();
 }

@@ -1,28 +1,29 @@
-//! Control groups that are there for tests: those above all containers of a slot, and those that agents make for tasks.
+//! The cgroups that tests cause to exist: the parent of all containers of a test slot, and the cgroups that agents
+//! create for tasks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where Linux has them.
+/// The mount point of the cgroup file system.
 const TOP: &str = "/sys/fs/cgroup";
-/// Where systemd keeps what was set of its units for as long as the machine runs.
+/// The directory in which systemd stores runtime settings of units until the next reboot.
 const SET: &str = "/run/systemd/system.control";
 
-/// The one above all containers of a slot's hosts.
+/// Returns the parent cgroup of all containers on a slot's hosts.
 #[must_use]
 pub fn above(slot: u8) -> String {
     format!("/berth-e2e-{slot}")
 }
 
-/// Removes that of a slot, with all that is in it.
+/// Removes a slot's parent cgroup and all its descendants.
 pub(super) fn sweep(slot: u8) {
     for tree in trees() {
         remove(&tree.join(above(slot).trim_start_matches('/')));
     }
 }
 
-/// Removes those of an instance's tasks.
+/// Removes the cgroups of a container instance's tasks.
 pub(super) fn sweep_instance(instance: &str) {
     for group in of_instance(instance) {
         let name = group.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -35,7 +36,7 @@ pub(super) fn sweep_instance(instance: &str) {
     }
 }
 
-/// Those of an instance's tasks, wherever its engine has them.
+/// Returns the cgroups of a container instance's tasks, under whichever parent cgroup its Docker daemon uses.
 #[must_use]
 pub fn of_instance(instance: &str) -> Vec<PathBuf> {
     let start = format!("berth_{instance}_");
@@ -43,13 +44,14 @@ pub fn of_instance(instance: &str) -> Vec<PathBuf> {
     groups.filter(|group| group.to_string_lossy().contains(&start)).collect()
 }
 
-/// With one hierarchy the groups lie at the top, with many in each of them.
+/// Returns the roots of the cgroup hierarchies: the mount point itself with cgroup v2, or one directory per controller
+/// with v1.
 fn trees() -> Vec<PathBuf> {
     let top = PathBuf::from(TOP);
     if top.join("cgroup.controllers").exists() { vec![top] } else { children(&top) }
 }
 
-/// Control groups cannot be removed with what is in them, only from the leaves up.
+/// Removes a cgroup recursively. The children go first, because a cgroup with children cannot be removed.
 fn remove(group: &Path) {
     children(group).iter().for_each(|child| remove(child));
     let _ = fs::remove_dir(group);

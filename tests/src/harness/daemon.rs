@@ -1,4 +1,4 @@
-//! One long-running program under test: its command line, its log file and the process that is it right now.
+//! A long-running process under test, with its command line and log file. It can be stopped and restarted.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -14,19 +14,19 @@ use super::wait::try_until;
 
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Where a program runs.
+/// The namespaces in which a process runs.
 #[derive(Clone, Debug)]
 pub enum Place {
-    /// In this process's own namespaces.
+    /// The test process's own namespaces.
     Here,
-    /// In those of a host's init process.
+    /// The namespaces of a simulated host's init process.
     Host {
-        /// The init process, in this process's numbering.
+        /// The id of the init process, as seen from the test process's PID namespace.
         init: u32,
     },
 }
 
-/// See the module. Killed when dropped.
+/// A restartable server process under test. It is killed when dropped.
 #[derive(Debug)]
 pub struct Daemon {
     name: String,
@@ -37,14 +37,15 @@ pub struct Daemon {
     log: PathBuf,
     ready_file: PathBuf,
     child: Option<Child>,
-    /// The program itself: `child` may be an `nsenter` in front of it.
+    /// The server's process id if it is `child` itself. `None` on a simulated host, where `child` is the `nsenter` that
+    /// wraps the server.
     pid: Option<u32>,
 }
 
 // === impl Place ===
 
 impl Place {
-    /// The start of a command line that leads there, and ends what it starts when this thread ends.
+    /// Returns a command prefix that runs a program in these namespaces, and kills it when the calling thread exits.
     #[must_use]
     pub fn command(&self) -> Command {
         let mut command = Command::new("setpriv");
@@ -59,7 +60,7 @@ impl Place {
 // === impl Daemon ===
 
 impl Daemon {
-    /// A program that is yet to be started. `dir` gets its log and its ready file.
+    /// Describes a daemon without starting it. Its log and its ready file are written to `dir`.
     #[must_use]
     pub fn new(name: &str, program: PathBuf, arguments: Vec<String>, dir: &Path) -> Self {
         Self {
@@ -75,40 +76,39 @@ impl Daemon {
         }
     }
 
-    /// What the test calls it.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether it was started and not stopped by the test.
+    /// Returns whether the test has started the daemon and not stopped it. The process may have exited by itself.
     #[must_use]
     pub fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Whether the process is there now.
+    /// Returns whether the daemon's process is alive.
     #[must_use]
     pub fn is_running(&self) -> bool {
         let state = self.pid().and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
-        // An ended process that nobody asked about is a zombie: `pid (name) Z …`.
+        // A process that has exited but has not been waited for is a zombie, and its `stat` reads `pid (name) Z …`.
         state.is_some_and(|stat| !stat.contains(") Z "))
     }
 
-    /// How it exited, if it did so by itself. It can then be started again.
+    /// Returns the exit status if the process has exited by itself. The daemon can then be started again.
     pub fn take_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         (self.child, self.pid, self.is_frozen) = (None, None, false);
         Some(status)
     }
 
-    /// Its process, when it runs.
+    /// Returns the server's process id, or `None` if it is not started.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.pid.or_else(|| child_of(self.child.as_ref()?.id()))
     }
 
-    /// The memory that is its alone and in use now, in KiB; nothing when it does not run.
+    /// Returns the process's resident anonymous memory (`RssAnon`) in KiB, or `None` if it is not running.
     #[must_use]
     pub fn memory_kib(&self) -> Option<u64> {
         let pid = self.pid()?;
@@ -117,43 +117,37 @@ impl Daemon {
         anonymous.split_whitespace().next()?.parse().ok()
     }
 
-    /// An address that its ready file names.
+    /// Returns the address that the daemon's ready file lists under the key `what`, such as `ops`.
     #[must_use]
     pub fn served(&self, what: &str) -> Option<String> {
         let ready: Value = serde_json::from_str(&std::fs::read_to_string(&self.ready_file).ok()?).ok()?;
         ready[what].as_str().map(str::to_owned)
     }
 
-    /// Everything it has logged, over all its runs.
+    /// Returns the daemon's whole log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The end of its log.
+    /// Returns the last 60 lines of the daemon's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         log_scan::tail(&self.log, 60)
     }
 
-    /// Changes the value of a flag that it already has, from the next start on.
+    /// Changes the value of a flag that is already on the daemon's command line. Takes effect at the next start.
     pub fn set_flag(&mut self, flag: &str, value: &str) {
         let values = self.arguments.iter_mut().skip_while(|argument| *argument != flag);
         values.skip(1).take(1).for_each(|old| value.clone_into(old));
     }
 
-    /// Starts it; it may not be ready yet.
-    ///
-    /// # Errors
-    /// When the process cannot be made.
+    /// Starts the process, without waiting until it is ready.
     pub fn spawn(&mut self, place: &Place) -> Result<()> {
         self.spawn_with(place, &[])
     }
 
-    /// The same, with more flags this time.
-    ///
-    /// # Errors
-    /// When the process cannot be made.
+    /// Starts the process with extra flags for this run only, without waiting until it is ready.
     pub fn spawn_with(&mut self, place: &Place, flags: &[&str]) -> Result<()> {
         ensure!(self.child.is_none(), "{} runs already", self.name);
         let _ = std::fs::remove_file(&self.ready_file);
@@ -179,10 +173,10 @@ impl Daemon {
         Ok(())
     }
 
-    /// Waits until it says that it serves; returns what its ready file holds.
+    /// Waits until the daemon has written its ready file, and returns the file's contents.
     ///
     /// # Errors
-    /// When it ends instead, or takes too long.
+    /// If the process exits instead, or is not ready in time.
     pub async fn ready(&mut self) -> Result<Value> {
         let (name, ready_file, log) = (self.name.clone(), self.ready_file.clone(), self.log.clone());
         let child = self.child.as_mut().with_context(|| format!("{name} is not started"))?;
@@ -204,7 +198,7 @@ impl Daemon {
         Ok(ready)
     }
 
-    /// Sends it a signal, such as `STOP` or `CONT`.
+    /// Sends a signal, such as `STOP` or `CONT`, to the daemon's process.
     pub fn signal(&mut self, name: &str) {
         if let Some(pid) = self.pid.or_else(|| child_of(self.child.as_ref()?.id())) {
             signal(pid, name);
@@ -215,42 +209,44 @@ impl Daemon {
         }
     }
 
-    /// `nsenter` stops itself when its child stops. When it continues, so does the child.
+    /// Sends SIGCONT to the wrapping `nsenter`, if any. `nsenter` stops itself when its child stops, and resumes the
+    /// child when it continues.
     fn resume_parent(&self) {
         if let Some(child) = self.child.as_ref().filter(|_| self.pid.is_none()) {
             signal(child.id(), "CONT");
         }
     }
 
-    /// Sets an environment variable, from the next start on.
+    /// Sets an environment variable of the daemon. Takes effect at the next start.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
-        // On a host, `nsenter` stops itself when its child stops.
+        // On a simulated host, `nsenter` stops itself when its child stops.
         if let Some(child) = self.child.as_ref().filter(|_| name == "CONT") {
             signal(child.id(), name);
         }
     }
 
-    /// Kills it as a crash would: no handler runs, nothing is flushed.
+    /// Kills the process with SIGKILL, to simulate a crash: no handler runs and nothing is flushed.
     pub fn kill(&mut self) {
         if self.is_frozen {
             self.signal("CONT");
         }
         let Some(mut child) = self.child.take() else { return };
-        // Whoever stands before it ends with it, and not earlier: what it held is free then.
+        // Kill the server, not its `nsenter` wrapper. The wrapper exits only after the server, so waiting for it
+        // ensures that the server's resources are released.
         match self.pid.take().or_else(|| child_of(child.id())) {
             Some(pid) => signal(pid, "KILL"),
             None => drop(child.kill()),
         }
-        // A stopped `nsenter` would never notice.
+        // Resume `nsenter`, because while it is stopped it would never notice that its child has exited.
         signal(child.id(), "CONT");
         let _ = child.wait();
     }
 
-    /// Asks it to end (SIGTERM) and waits for that.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not end in time; it is killed then.
+    /// If the process does not exit by the deadline. It is then killed.
     pub async fn terminate(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let child = self.child.as_mut().with_context(|| format!("{} is not started", self.name))?;
         let pid = self.pid.or_else(|| child_of(child.id()));
@@ -263,7 +259,7 @@ impl Daemon {
         ended.with_context(|| format!("{} does not end on SIGTERM", self.name))
     }
 
-    /// Logs of all runs go to one file: a restart is part of the story.
+    /// Opens the log file for appending, so that one file covers all restarts.
     fn open_log(&self) -> Result<File> {
         let opened = OpenOptions::new().create(true).append(true).open(&self.log);
         opened.with_context(|| format!("open {}", self.log.display()))

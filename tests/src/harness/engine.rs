@@ -1,4 +1,4 @@
-//! A container engine, seen past Berth: what really runs.
+//! Direct access to a Docker daemon, so that tests can check what really runs without relying on Berth.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -11,25 +11,23 @@ use serde_json::Value;
 
 use super::command::output;
 
-/// An engine that starts many containers at once is slow to tell of them.
+/// The read timeout for Docker's API, which responds slowly while Docker starts many containers at once.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One container as the engine itself tells it.
+/// A container as Docker reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Container {
-    /// The engine's id.
+    /// Docker's container id.
     pub id: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Whether it runs now.
     pub running: bool,
-    /// Whether it is held where it is; it counts as running.
+    /// Whether the container is paused. A paused container also counts as running.
     pub paused: bool,
-    /// When it last started, as the engine spells it.
+    /// The time of the container's last start, in Docker's format.
     pub started_at: String,
 }
 
-/// A container engine.
+/// A client for one Docker daemon.
 #[derive(Clone, Debug)]
 pub struct Engine {
     address: Option<String>,
@@ -38,7 +36,7 @@ pub struct Engine {
 // === impl Container ===
 
 impl Container {
-    /// The id of the task it belongs to.
+    /// Returns the id of the container's task, or an empty string if it has no task label.
     #[must_use]
     pub fn task_id(&self) -> &str {
         self.labels.get("berth.task").map_or("", String::as_str)
@@ -48,25 +46,26 @@ impl Container {
 // === impl Engine ===
 
 impl Engine {
-    /// The machine's own, where agents look for it too.
+    /// Returns the test machine's own Docker daemon, at `DOCKER_HOST` or the default socket. Agents use the same
+    /// default.
     #[must_use]
     pub fn local() -> Self {
         Self { address: std::env::var("DOCKER_HOST").ok().filter(|address| !address.is_empty()) }
     }
 
-    /// The one at an address, such as `unix:///run/x.sock`.
+    /// Returns the Docker daemon at an address such as `unix:///run/x.sock`.
     #[must_use]
     pub fn at(address: String) -> Self {
         Self { address: Some(address) }
     }
 
-    /// Where it listens: what an agent on its host is told.
+    /// Returns the address that the Docker daemon listens on, as passed to an agent's `--docker-host`.
     #[must_use]
     pub fn address(&self) -> &str {
         self.address.as_deref().unwrap_or("unix:///var/run/docker.sock")
     }
 
-    /// A `docker` command line for this engine.
+    /// Returns a `docker` command that targets this daemon.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("docker");
@@ -77,23 +76,21 @@ impl Engine {
         command
     }
 
-    /// Runs a `docker` command.
-    ///
-    /// # Errors
-    /// When it fails.
+    /// Runs a `docker` command against this daemon, and returns its stdout.
     pub fn docker(&self, arguments: &[&str]) -> Result<String> {
         output(&mut self.command(arguments))
     }
 
-    /// What its API answers. Tests look again and again, and a `docker` each time would be a load of its own.
+    /// Sends a GET request to Docker's API and returns the JSON response. Tests poll often, and running the `docker`
+    /// CLI each time would load the machine.
     ///
     /// # Errors
-    /// When it fails, or does not respond within a minute.
+    /// If the request fails, or Docker does not respond within a minute.
     pub fn ask(&self, path: &str) -> Result<Value> {
         let socket = self.address().trim_start_matches("unix://");
         let mut connection = UnixStream::connect(socket).with_context(|| format!("connect to {socket}"))?;
         connection.set_read_timeout(Some(PATIENCE))?;
-        // By this version of HTTP the answer ends with the connection.
+        // With HTTP/1.0, the response ends when the connection closes.
         write!(connection, "GET {path} HTTP/1.0\r\n\r\n")?;
         let mut answer = String::new();
         connection.read_to_string(&mut answer).with_context(|| format!("GET {path} of {socket}"))?;
@@ -102,36 +99,30 @@ impl Engine {
         serde_json::from_str(body).context("parse what the engine tells")
     }
 
-    /// Whether it answers.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Checks that the Docker daemon responds.
     pub fn answers(&self) -> Result<()> {
         self.ask("/images/json").map(drop)
     }
 
-    /// Whether it answers, and has this image.
+    /// Returns whether the Docker daemon responds and has this image.
     #[must_use]
     pub fn has_image(&self, name: &str) -> bool {
         self.ask(&format!("/images/{name}/json")).is_ok()
     }
 
-    /// The ids of the containers with a label.
+    /// Returns the ids of all containers with this label, running or not.
     fn labelled(&self, label: &str) -> Result<Vec<String>> {
-        // Labels here have nothing that would be written otherwise in a query.
+        // The labels that tests use contain no characters that need URL encoding.
         let listed =
             self.ask(&format!("/containers/json?all=1&filters=%7B%22label%22:%5B%22{label}%22%5D%7D"))?;
         Ok(listed.as_array().into_iter().flatten().map(|listed| text(&listed["Id"])).collect())
     }
 
-    /// The containers with a label (`name=value`), running or not, in the order of their ids.
-    ///
-    /// # Errors
-    /// When the engine does not answer.
+    /// Returns the containers with this label (`name=value`), running or not, sorted by id.
     pub fn containers(&self, label: &str) -> Result<Vec<Container>> {
         let mut containers = Vec::new();
         for id in self.labelled(label)? {
-            // One that is gone since the listing does not count.
+            // Skip containers that were removed after the listing.
             if let Ok(told) = self.ask(&format!("/containers/{id}/json")) {
                 containers.push(container(&told));
             }
@@ -140,23 +131,17 @@ impl Engine {
         Ok(containers)
     }
 
-    /// Those of them that run.
-    ///
-    /// # Errors
-    /// When the engine does not answer.
+    /// Returns the running containers with this label.
     pub fn running(&self, label: &str) -> Result<Vec<Container>> {
         Ok(self.containers(label)?.into_iter().filter(|container| container.running).collect())
     }
 
-    /// Kills a container at once, as the kernel does when memory is short.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Kills a container with SIGKILL, as the kernel's OOM killer would. Returns an error if it is not running.
     pub fn kill(&self, id: &str) -> Result<()> {
         self.docker(&["kill", id]).map(drop)
     }
 
-    /// Removes every container with the label; what cannot be removed stays.
+    /// Removes every container with this label. Failures are ignored.
     pub fn remove_labelled(&self, label: &str) {
         let ids = self.labelled(label).unwrap_or_default();
         if !ids.is_empty() {

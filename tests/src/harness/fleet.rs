@@ -1,7 +1,9 @@
-//! A whole Berth for one test: controllers and agents as processes of their own, on loopback or on hosts.
+//! A complete Berth installation for one test, with controllers and agents as separate processes, on loopback or on
+//! simulated hosts.
 //!
-//! On loopback all agents share the machine's engine, which is quick and enough for most claims. On hosts every
-//! controller and every agent has a host to itself, each agent's with an engine: there, power and cables can be cut.
+//! On loopback, all agents share the machine's Docker daemon, which is fast and sufficient for most tests. On simulated
+//! hosts, every controller and agent has a separate host, and each agent's host has a separate Docker daemon. Tests can
+//! then cut a host's power or network.
 
 mod addressed;
 mod balanced;
@@ -41,51 +43,54 @@ pub use deploy::{HookTarget, ServiceSpec};
 pub use named::{Asked, Asking, asked};
 pub use shifted::Pair;
 
-/// Two busy cores may keep a controller silent for a while, and at the end of a test they go one after another.
+/// Warnings that every test allows. A controller can be unresponsive for a while on two busy cores, and the controllers
+/// stop one after another at the end of a test.
 const BACKGROUND: [&str; 3] = [
     "a controller is unreachable",
     "cannot reach the leader; disconnecting agents",
-    // Any election can fail a request in flight. Its client gets the error, and decides whether the test fails.
+    // Any leader election can fail a request in flight. The request's client gets the error, and decides whether the
+    // test fails.
     "a request got no response",
 ];
 
-/// Warnings that follow when a process or a host goes away and comes back.
+/// Warnings that are expected when a process or a host fails and comes back.
 const DISTURBANCE: [&str; 2] = [
     // A controller without data waits until the others have elected a leader.
     "this controller cannot join the cluster yet",
-    // All that was cancelled while a peer was cut off reaches it at once: when that is too much it begins a new
-    // connection.
+    // After a partition heals, the peer receives all the cancelled HTTP/2 streams at once. If there are too many, it
+    // drops the connection and a new one is opened.
     "remotely-reset pending-accept streams reached limit",
 ];
 
 const TERMINATE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// One process of a fleet.
+/// Identifies one controller or agent of a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Member {
-    /// The controller with this number, from 0.
+    /// The controller with this zero-based index.
     Controller(usize),
-    /// The agent with this number, from 0.
+    /// The agent with this zero-based index.
     Agent(usize),
 }
 
-/// A process, and where it lives.
+/// The process of a controller or agent, with its host and address.
 #[derive(Debug)]
 struct Seat {
     daemon: Daemon,
-    /// Its number in `hosts`; none on loopback.
+    /// The index of the member's host in `hosts`, or `None` on loopback.
     host: Option<usize>,
-    /// What it serves (a controller), as others reach it.
+    /// The address at which a controller serves its API. Empty for an agent.
     address: String,
-    /// Cut off from everybody else by the test.
+    /// Whether the test has partitioned the member's host from the network.
     cut_off: bool,
-    /// The connection to it (a controller), until the test does something to it.
+    /// The cached API clients for a controller. They are dropped whenever the test acts on that controller.
     api: OnceLock<Api>,
 }
 
-/// See the module. Everything ends when it is dropped; a test that got to its end calls [`Fleet::finish`].
+/// A Berth installation for one test. Dropping it kills all its processes. A test that runs to completion calls
+/// [`Fleet::finish`].
 ///
-/// Fields are dropped in this order: processes, hosts, then what they left behind.
+/// Fields are dropped in this order: processes, hosts, then the slot, which removes their leftovers.
 #[derive(Debug)]
 pub struct Fleet {
     controllers: Vec<Seat>,
@@ -93,7 +98,7 @@ pub struct Fleet {
     hosts: Option<Hosts>,
     identity: AdminIdentity,
     allowed: Vec<String>,
-    /// The containers that the client of [`Fleet::build_client`] was copied to.
+    /// The ids of the containers that the test client from [`Fleet::build_client`] has been copied into.
     has_client: Mutex<BTreeSet<String>>,
     dir: PathBuf,
     slot: Slot,
@@ -105,23 +110,23 @@ pub struct Fleet {
 struct Agent {
     seat: Seat,
     zone: String,
-    /// Known once it has registered.
+    /// The id of the agent's container instance. Empty until the agent has registered.
     instance_id: String,
 }
 
 // === impl Fleet ===
 
 impl Fleet {
-    /// A fleet of three controllers and three agents in zones a, b and c, unless told otherwise.
+    /// Returns a builder whose defaults are three controllers, and three agents in zones a, b and c.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// The API at a controller that is up and not cut off.
+    /// Returns the API clients for the first controller that is started and not partitioned.
     ///
     /// # Panics
-    /// When there is none.
+    /// If there is no such controller.
     #[must_use]
     pub fn api(&self) -> Api {
         let up = self.controllers.iter().find(|seat| seat.is_reachable());
@@ -129,66 +134,62 @@ impl Fleet {
         up.api.get_or_init(|| Api::at(&up.address, &self.identity)).clone()
     }
 
-    /// Where the first controller serves the API as AWS does (`host:port`).
+    /// Returns the address (`host:port`) at which the first controller serves the AWS protocols.
     ///
     /// # Panics
-    /// When it was never ready.
+    /// If that controller has not become ready.
     #[must_use]
     pub fn aws_address(&self) -> String {
         self.aws_address_of(0)
     }
 
-    /// The same of another controller.
+    /// Returns the address (`host:port`) at which the given controller serves the AWS protocols.
     ///
     /// # Panics
-    /// When it was never ready.
+    /// If that controller has not become ready.
     #[must_use]
     pub fn aws_address_of(&self, controller: usize) -> String {
         let served = self.controllers[controller].daemon.served("aws");
         served.expect("a controller that was brought up serves it")
     }
 
-    /// The key of the controllers, which may do nothing that clients do.
+    /// Returns the access key that controllers use among themselves. It is not authorised for client operations.
     ///
     /// # Panics
-    /// When their identity cannot be read.
+    /// If the controllers' identity file cannot be read.
     #[must_use]
     pub fn peer_key(&self) -> AccessKey {
         let file = self.dir.join("identity/controller.json");
         ClusterIdentity::load(&file).expect("`berth init` wrote it").peer_key
     }
 
-    /// The key that all agents share.
+    /// Returns the access key that all agents share.
     ///
     /// # Panics
-    /// When their identity cannot be read.
+    /// If the agents' identity file cannot be read.
     #[must_use]
     pub fn agent_key(&self) -> AccessKey {
         AgentIdentity::load(&self.dir.join("identity/agent.json")).expect("`berth init` wrote it").agent_key
     }
 
-    /// The administrator's key.
     #[must_use]
     pub fn admin_key(&self) -> &AccessKey {
         &self.identity.admin_key
     }
 
-    /// The certificate of the authority that all of its controllers have theirs from.
+    /// Returns the path of the certificate of the CA that issues the controllers' certificates.
     #[must_use]
     pub fn ca_file(&self) -> PathBuf {
         self.dir.join("identity/ca.pem")
     }
 
-    /// The API at one controller, over a new connection.
+    /// Returns API clients for the given controller, over a new connection.
     #[must_use]
     pub fn api_of(&self, controller: usize) -> Api {
         Api::at(&self.controllers[controller].address, &self.identity)
     }
 
-    /// Runs the command line and returns what it printed.
-    ///
-    /// # Errors
-    /// When it exits with another code than 0.
+    /// Runs the `berth` CLI and returns its stdout. Returns an error if the exit code is not 0.
     pub async fn berth(&self, arguments: &[&str]) -> Result<String> {
         let output = self.berth_output(arguments).await?;
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -196,27 +197,21 @@ impl Fleet {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs the command line for its JSON.
-    ///
-    /// # Errors
-    /// When it fails or prints something else.
+    /// Runs the `berth` CLI with `--output json`, and returns the parsed output.
     pub async fn berth_json(&self, arguments: &[&str]) -> Result<Value> {
         let text = self.berth(&[arguments, &["--output", "json"]].concat()).await?;
         serde_json::from_str(&text).with_context(|| format!("berth {arguments:?} did not print JSON: {text}"))
     }
 
-    /// Runs the command line, whatever comes of it.
-    ///
-    /// # Errors
-    /// When it cannot be run at all.
+    /// Runs the `berth` CLI and returns its output and exit status. A non-zero exit code is not an error.
     pub async fn berth_output(&self, arguments: &[&str]) -> Result<std::process::Output> {
         self.berth_piped(arguments, &[]).await
     }
 
-    /// The command line with these arguments, as an administrator of this fleet runs it.
+    /// Returns a `berth` CLI command with these arguments, configured as this fleet's administrator.
     ///
     /// # Errors
-    /// When the program is not built.
+    /// If the `berth` binary is not built.
     pub fn berth_command(&self, arguments: &[&str]) -> Result<Command> {
         let controllers: Vec<_> = self.controllers.iter().filter(|seat| seat.is_reachable()).collect();
         let addresses = controllers.iter().map(|seat| seat.address.as_str()).collect::<Vec<_>>().join(",");
@@ -226,10 +221,8 @@ impl Fleet {
         Ok(command)
     }
 
-    /// The same, run with this as its standard input.
-    ///
-    /// # Errors
-    /// When it cannot be run at all.
+    /// Runs the `berth` CLI with `input` as its stdin, and returns its output and exit status. A non-zero exit code is
+    /// not an error.
     pub async fn berth_piped(&self, arguments: &[&str], input: &[u8]) -> Result<std::process::Output> {
         let mut command = self.berth_command(arguments)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -238,7 +231,7 @@ impl Fleet {
             let mut stdin = child.stdin.take();
             let feed = async {
                 if let Some(mut stdin) = stdin.take() {
-                    // Who reads no further has ended, or is about to.
+                    // Ignore write errors: a CLI process that stops reading has exited, or is about to.
                     let _ = stdin.write_all(input).await;
                 }
             };
@@ -248,17 +241,17 @@ impl Fleet {
         running.await.with_context(|| format!("run berth {arguments:?}"))
     }
 
-    /// WARN and ERROR lines that contain this text are part of what the test does.
+    /// Allows WARN and ERROR log lines that contain `text`, so that [`Self::finish`] does not fail on them.
     pub fn allow(&mut self, text: &str) {
         self.allowed.push(text.to_owned());
     }
 
-    /// What everybody logs whose peer was killed, cut off or restarted is part of what the test does.
+    /// Allows the warnings that a process logs when a peer is killed, partitioned or restarted.
     pub fn allow_disturbance(&mut self) {
         self.allowed.extend(DISTURBANCE.map(str::to_owned));
     }
 
-    /// The engine that an agent uses.
+    /// Returns the Docker daemon that an agent uses.
     #[must_use]
     pub fn engine(&self, agent: usize) -> Engine {
         match (&self.hosts, self.agents[agent].seat.host) {
@@ -267,10 +260,11 @@ impl Fleet {
         }
     }
 
-    /// Ends every process as an operator would, then reads the logs.
+    /// Stops every process with SIGTERM, then checks the logs.
     ///
     /// # Panics
-    /// When a process does not end well, or logged a WARN or an ERROR that the test did not [`Self::allow`].
+    /// If a process does not exit with 0, logged a WARN or ERROR line that the test did not [`Self::allow`], or
+    /// repeated such a line too often.
     pub async fn finish(mut self) {
         let mut complaints = Vec::new();
         let agents = self.agents.iter_mut().map(|agent| &mut agent.seat.daemon);

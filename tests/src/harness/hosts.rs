@@ -1,9 +1,9 @@
-//! Hosts that are no machines: each a network, mount and process namespace, with a container engine of its own.
+//! Simulated hosts. Each consists of a network, a mount and a PID namespace, and can have a separate Docker daemon.
 //!
-//! All hosts of a slot hang on one switch, a bridge in a namespace of its own, and this process reaches them through
-//! one interface. A host's init process is the root of all its processes and mounts, so killing that one process is
-//! a power cut, and cleaning up needs no list of what was started. The network namespaces are named: a host that
-//! lost its power keeps its address and its cable.
+//! All hosts of a slot are connected to one switch, a bridge in a separate namespace, and the test process reaches them
+//! through one interface. A host's init process owns all its processes and mounts, so killing it simulates a power cut,
+//! and cleanup needs no list of what was started. The network namespaces are named, so a host keeps its address and its
+//! link to the switch across a power cut.
 
 mod network;
 
@@ -24,40 +24,41 @@ use super::slot::Slot;
 use super::wait::try_until;
 use network::Network;
 
-/// Only some tests ask for it to be made.
+/// The image with a shell. It may be missing, because it is built only for the tests that require it.
 const SHELL_IMAGE: &str = "berth-shell:1";
 const ENGINE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// What runs as the first process of a host: it only adopts and buries.
+/// The script that runs as a host's init process. After mounting, it only reaps orphaned processes.
 ///
-/// The engine would use the machine's containerd if it saw its socket, so that folder is hidden; and so is the one where
-/// programs for WireGuard have theirs by the names of interfaces, which are the same on all hosts.
+/// It hides two directories behind a tmpfs. One holds the socket of the machine's containerd, which the host's Docker
+/// daemon would otherwise use. The other holds the sockets of userspace WireGuard, which are named after interfaces and
+/// so would collide between hosts.
 const INIT: &str = "for folder in /run/wireguard /run/containerd; do
     mkdir -p $folder && mount -t tmpfs tmpfs $folder || exit 1
 done
 while :; do sleep 3600 & wait $!; done";
 
-/// What hosts are like.
+/// The options that apply to all simulated hosts of a fleet.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Kind {
-    /// Each has a network of its own, with a router between them.
+    /// Whether each host is in a separate subnet, with a router between them.
     pub apart: bool,
-    /// Containers are on a file system that can limit each of them.
+    /// The file system that enforces per-container disk quotas, or `None` for no quotas.
     pub quotas: Option<Quotas>,
-    /// Their engines have the runtime `berth-sandbox`.
+    /// Whether the hosts' Docker daemons have the `berth-sandbox` runtime.
     pub sandboxes: bool,
 }
 
-/// A file system on which the engine can limit the disk of each container.
+/// A file system on which Docker can limit the disk usage of each container.
 #[derive(Clone, Copy, Debug)]
 pub enum Quotas {
-    /// By its own subvolumes.
+    /// Btrfs, with a quota on each container's subvolume.
     Btrfs,
-    /// By quotas for projects, which are one of its options.
+    /// XFS, with project quotas enabled by a mount option.
     Xfs,
 }
 
-/// The hosts of one slot.
+/// The simulated hosts of one test slot.
 #[derive(Debug)]
 pub struct Hosts {
     network: Network,
@@ -70,12 +71,13 @@ struct Host {
     slot: u8,
     number: u8,
     kind: Kind,
-    /// `unshare`, which stays in front of the init process and takes it along when it ends.
+    /// The `unshare` process, which is the parent of the init process and kills it on exit. `None` while the host is
+    /// off.
     unshare: Option<Child>,
     engine_wanted: bool,
 }
 
-/// Takes away the hosts that an earlier run left under this slot number.
+/// Removes the network namespaces and cgroups that simulated hosts left behind under this slot number.
 pub fn sweep(slot: u8) {
     network::sweep(slot);
     control_groups::sweep(slot);
@@ -84,10 +86,8 @@ pub fn sweep(slot: u8) {
 // === impl Hosts ===
 
 impl Hosts {
-    /// Makes a host for each entry, with an engine where the entry says so, and waits for the engines.
-    ///
-    /// # Errors
-    /// When namespaces cannot be made or an engine does not start.
+    /// Creates a host for each entry of `engines`, with a Docker daemon if the entry is true, and waits until the
+    /// daemons respond.
     pub async fn start(slot: &Slot, engines: &[bool], kind: Kind) -> Result<Self> {
         let network = Network::create(slot.number(), u8::try_from(engines.len())?, kind.apart)?;
         let mut hosts = Self { network, hosts: Vec::new() };
@@ -101,68 +101,50 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// The address of a host, as everybody reaches it.
+    /// Returns the IP address at which other hosts and the test process reach a host.
     #[must_use]
     pub fn address(&self, index: usize) -> Ipv4Addr {
         self.network.address(self.hosts[index].number)
     }
 
-    /// The engine of a host.
+    /// Returns the Docker daemon of a host.
     #[must_use]
     pub fn engine(&self, index: usize) -> Engine {
         Engine::at(format!("unix://{}", self.hosts[index].socket().display()))
     }
 
-    /// Where programs of a host are started.
-    ///
-    /// # Errors
-    /// When the host is off.
+    /// Returns the namespaces in which to start a host's processes, or an error if the host is off.
     pub fn place(&self, index: usize) -> Result<Place> {
         Ok(Place::Host { init: self.hosts[index].init()? })
     }
 
-    /// Packets from and to the host vanish; its cable stays in.
-    ///
-    /// # Errors
-    /// When the switch cannot be changed.
+    /// Partitions a host: all packets to and from it are dropped, but its link stays up.
     pub fn cut_off(&self, index: usize) -> Result<()> {
         self.network.unplug(self.hosts[index].number)
     }
 
-    /// Undoes [`Self::cut_off`].
-    ///
-    /// # Errors
-    /// When the switch cannot be changed.
+    /// Ends the network partition that [`Self::cut_off`] created.
     pub fn heal(&self, index: usize) -> Result<()> {
         self.network.plug_in(self.hosts[index].number)
     }
 
-    /// A power cut: every process of the host ends, its disk stays.
+    /// Simulates a power cut: every process of the host is killed, and its disk is preserved.
     pub fn power_off(&mut self, index: usize) {
         self.hosts[index].power_off();
     }
 
-    /// Boots a host that is off, with its engine. The engine may not be ready yet.
-    ///
-    /// # Errors
-    /// When its namespaces or its engine cannot be started.
+    /// Boots a host that is off, and starts its Docker daemon without waiting until that is ready.
     pub async fn power_on(&mut self, index: usize) -> Result<()> {
         let namespace = self.network.namespace(self.hosts[index].number);
         self.hosts[index].power_on(&namespace).await
     }
 
-    /// Kills a host's engine, and nothing else of the host: containers run on without it.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Kills only the Docker daemon of a host. Its containers keep running.
     pub fn kill_engine(&self, index: usize) -> Result<()> {
         self.signal_engine(index, "KILL")
     }
 
-    /// Sends a signal to a host's engine.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Sends a signal to a host's Docker daemon. Returns an error if the daemon is not running.
     pub fn signal_engine(&self, index: usize, name: &str) -> Result<()> {
         let host = &self.hosts[index];
         let mut command = self.place(index)?.command();
@@ -170,15 +152,13 @@ impl Hosts {
         super::command::output(&mut command).map(drop)
     }
 
-    /// Starts the engine of a host. It may not be ready yet.
-    ///
-    /// # Errors
-    /// When the host is off.
+    /// Starts a host's Docker daemon without waiting until it is ready. Returns an error if the host is off.
     pub fn start_engine(&self, index: usize) -> Result<()> {
         self.hosts[index].start_engine()
     }
 
-    /// The start of a command line that runs in the switch's network. Its port `p0` leads to this process, and `p1` to the first host.
+    /// Returns a command prefix that runs a program in the switch's network namespace. There, port `p0` connects to the
+    /// test process and `p1` to the first host.
     #[must_use]
     pub fn on_switch(&self) -> Command {
         let mut command = Command::new("nsenter");
@@ -186,19 +166,16 @@ impl Hosts {
         command
     }
 
-    /// Starts the engine that [`Self::kill_engine`] ended, and waits until it answers.
-    ///
-    /// # Errors
-    /// When it does not start.
+    /// Restarts the Docker daemon that [`Self::kill_engine`] killed, and waits until it responds.
     pub async fn restart_engine(&self, index: usize) -> Result<()> {
         self.hosts[index].start_engine()?;
         self.wait_for_engines().await
     }
 
-    /// Waits until the engine of every host that is on and has one answers, with the test images loaded.
+    /// Waits until the Docker daemon of every host that has one responds, and loads the test images into it.
     ///
     /// # Errors
-    /// When one does not within a minute.
+    /// If a daemon does not respond within a minute.
     pub async fn wait_for_engines(&self) -> Result<()> {
         for (index, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.engine_wanted) {
             let engine = self.engine(index);
@@ -213,7 +190,7 @@ impl Hosts {
 // === impl Quotas ===
 
 impl Quotas {
-    /// As the kernel calls the file system.
+    /// Returns the kernel's name for the file system.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -257,12 +234,13 @@ impl Host {
         command.args(["unshare", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child"]);
         command.args(["--mount-proc", "sh", "-c", INIT]).stdin(Stdio::null());
         self.unshare = Some(command.spawn().with_context(|| format!("start {command:?}"))?);
-        // The namespaces are whole once the init process got past its mount.
+        // The host's namespaces are fully set up once its init process has finished mounting.
         try_until(Duration::from_secs(10), async || self.is_mounted()).await?;
         if !self.engine_wanted {
             return Ok(());
         }
-        // A machine boots with an empty /run. The engine relies on that: it believes the process ids it finds there.
+        // Empty the run directory, as a real boot empties `/run`. Docker relies on that, and trusts any process ids
+        // that it finds there.
         let _ = std::fs::remove_dir_all(self.run());
         std::fs::create_dir(self.run()).with_context(|| format!("create {}", self.run().display()))?;
         if let Some(quotas) = self.kind.quotas {
@@ -271,10 +249,11 @@ impl Host {
         self.start_engine()
     }
 
-    /// Mounted for this host alone: it goes with the host.
+    /// Mounts a file system with quotas as Docker's data directory. The mount is in the host's namespace, so it
+    /// disappears with the host.
     fn mount_quota_disk(&self, quotas: Quotas) -> Result<()> {
         if !self.dir.join("disk.img").exists() {
-            // Large in name only.
+            // The image is a sparse file, so it does not really take 64 GiB.
             let script =
                 format!("truncate -s 64G disk.img && mkfs.{} -q disk.img && mkdir engine", quotas.name());
             let mut make = Place::Here.command();
@@ -294,13 +273,14 @@ impl Host {
         mounted.then_some(()).with_context(|| format!("host {} is not set up yet", self.number))
     }
 
-    /// The engine is started by the host's own process tree and needs no watching: it ends with the host.
+    /// Starts Docker inside the host's PID namespace. It needs no supervision, because it is killed with the host.
     fn start_engine(&self) -> Result<()> {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.dir.join("engine.log"))?;
         let mut command = Place::Host { init: self.init()? }.command();
         command.args(["setsid", "--fork", "dockerd", "--log-level", "warn", "--bip", "172.31.250.1/24"]);
         command.args(["--exec-opt", "native.cgroupdriver=cgroupfs"]);
-        // As operators have it in daemon.json; the engine adds it to what a container says of its log.
+        // Set default log options, as operators do in `daemon.json`. Docker merges them into each container's log
+        // configuration.
         for option in
             ["mode=non-blocking", "max-buffer-size=4m", "compress=true", "max-file=3", "max-size=20m"]
         {
@@ -313,14 +293,15 @@ impl Host {
         command.arg("--host").arg(format!("unix://{}", self.socket().display()));
         command.arg("--data-root").arg(self.dir.join("engine"));
         command.arg("--exec-root").arg(self.run()).arg("--pidfile").arg(self.pid_file());
-        // It starts its own program anew for every container, which takes half as long again when garbage is collected.
-        // Benchmarks keep the default, because this also multiplies its memory.
+        // Reduce Go's garbage collection: Docker re-executes its own binary for every container, and garbage collection
+        // makes that 50 % slower. Benchmarks keep the default, because this setting also multiplies Docker's memory
+        // usage.
         command.envs((!super::timing::uses_defaults()).then_some(("GOGC", "400")));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         super::command::output(&mut command).map(drop)
     }
 
-    /// The engine's configuration as the manual has it.
+    /// Writes a `daemon.json` that adds the `berth-sandbox` runtime as Berth's manual describes, and returns its path.
     fn write_runtimes(&self) -> Result<PathBuf> {
         let runsc = require_runsc().context("there is no runsc")?;
         let arguments = ["sandbox-runtime".into(), "--runsc".into(), runsc];
@@ -333,7 +314,7 @@ impl Host {
     fn power_off(&mut self) {
         let Some(mut unshare) = self.unshare.take() else { return };
         let init = child_of(unshare.id());
-        // First, because `unshare` prints an error when it fails to pass on its child's SIGKILL.
+        // Kill `unshare` first, because it prints an error when it fails to pass on its child's SIGKILL.
         let _ = unshare.kill();
         if let Some(init) = init {
             signal(init, "KILL");
@@ -348,7 +329,7 @@ impl Drop for Host {
     }
 }
 
-/// The test images, copied from the machine's own engine unless they are there.
+/// Copies the test images from the machine's own Docker daemon to `engine`, unless it already has them.
 fn load_images(engine: &Engine) -> Result<()> {
     let mut images = vec!["berth-app:1", "berth-app:2"];
     if Engine::local().has_image(SHELL_IMAGE) {
@@ -357,10 +338,7 @@ fn load_images(engine: &Engine) -> Result<()> {
     copy_images(&images, engine)
 }
 
-/// Copies images from the machine's own engine, unless `engine` has them all.
-///
-/// # Errors
-/// When an image is missing or an engine fails.
+/// Copies images from the machine's own Docker daemon to `engine`, unless it already has them all.
 pub fn copy_images(images: &[&str], engine: &Engine) -> Result<()> {
     if images.iter().all(|image| engine.has_image(image)) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A very small HTTP client: one request, with a deadline.
+//! A minimal HTTP client that sends one request per connection, with a deadline.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,37 +11,38 @@ use tokio::time::timeout;
 use super::wait::try_until;
 
 const DEADLINE: Duration = Duration::from_secs(2);
-/// For what asks somebody else in turn.
+/// The longer timeout, for servers that are starting or that make a further request before they respond.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The body of a 200 answer.
+/// Sends a GET request and returns the response body.
 ///
 /// # Errors
-/// When there is no answer in two seconds, or another one than 200.
+/// If there is no response within two seconds, or its status is not 200.
 pub async fn get(address: SocketAddr, path: &str) -> Result<String> {
     get_within(DEADLINE, address, path).await
 }
 
-/// Like [`get`], for what has just started, what many ask for at once, and what is reached through others.
+/// Like [`get`], but retries for up to ten seconds. Use it for servers that have just started, are under load, or are
+/// reached indirectly.
 ///
 /// # Errors
-/// When there is no answer of 200 within ten seconds.
+/// If there is no response with status 200 in that time.
 pub async fn get_patiently(address: SocketAddr, path: &str) -> Result<String> {
     try_until(PATIENCE, async || get_within(PATIENCE, address, path).await).await
 }
 
-/// The status and the body of what a container is answered when it asks what one of its variables names, at a path below
-/// that: `/ask` of the test application.
+/// Makes the test application in a container call the URL in its environment variable `variable`, with `path` appended.
+/// Returns the status and body that the application received.
 ///
-/// # Errors
-/// When nobody answers.
+/// The request is a PUT with the body `put` if that is given, and otherwise a GET. It uses the application's `/ask`
+/// endpoint.
 pub async fn ask(
     container: SocketAddr,
     variable: &str,
     path: &str,
     put: Option<&str>,
 ) -> Result<(u16, String)> {
-    // A task is RUNNING before its application listens.
+    // Wait for the application first, because a task is RUNNING before its application listens.
     get_patiently(container, "/").await?;
     let method = if put.is_some() { "PUT" } else { "GET" };
     let query = format!("/ask?at={variable}&path={path}&method={method}&body={}", put.unwrap_or_default());
@@ -55,10 +56,10 @@ async fn get_within(deadline: Duration, address: SocketAddr, path: &str) -> Resu
     request(deadline, address, "GET", path).await
 }
 
-/// The body of the response to a request without a body.
+/// Sends a request without a body, and returns the response body.
 ///
 /// # Errors
-/// When there is no response by the deadline, or its status is not 200.
+/// If there is no response by the deadline, or its status is not 200.
 pub async fn request(deadline: Duration, address: SocketAddr, method: &str, path: &str) -> Result<String> {
     let answer = timeout(deadline, exchange(address, method, path))
         .await

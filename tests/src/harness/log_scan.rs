@@ -1,13 +1,14 @@
-//! Reads the programs' logs after a test: a WARN or an ERROR that the test did not announce is a failure, and so is one
-//! that is told again and again.
+//! Checks the logs of a fleet after a test. A WARN or ERROR line fails the test if the test did not allow it, or if it
+//! is repeated too often.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// How often the same may be told: more is an attempt that is logged each time, and would fill a disk overnight.
+/// How often the same warning may be logged. More repeats suggest that a retry loop logs every attempt, which would
+/// fill a disk overnight.
 const REPEATS: usize = 8;
 
-/// The lines of a log at WARN or ERROR, and panics, that contain none of the allowed texts.
+/// Returns the WARN, ERROR and panic lines of a log that contain none of the allowed texts.
 #[must_use]
 pub fn unexpected(log: &str, allowed: &[&str]) -> Vec<String> {
     log.lines()
@@ -17,7 +18,8 @@ pub fn unexpected(log: &str, allowed: &[&str]) -> Vec<String> {
         .collect()
 }
 
-/// What a log says at WARN or ERROR more often than an operator needs to hear it; numbers in it may differ.
+/// Returns the WARN and ERROR messages that a log repeats too often, with their counts. Messages that differ only in
+/// digits count as the same.
 #[must_use]
 pub fn repeated(log: &str) -> Vec<String> {
     let mut counts = BTreeMap::<String, usize>::new();
@@ -29,7 +31,7 @@ pub fn repeated(log: &str) -> Vec<String> {
     often.map(|(line, count)| format!("{count} times: {}", line.trim_start())).collect()
 }
 
-/// The last lines of a log file, for the report of a failed test.
+/// Returns the last lines of a log file, for the report of a failed test.
 #[must_use]
 pub fn tail(path: &Path, lines: usize) -> String {
     let log = std::fs::read_to_string(path).unwrap_or_default();
@@ -37,7 +39,7 @@ pub fn tail(path: &Path, lines: usize) -> String {
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
 
-/// The level is the second word, after the time.
+/// Returns whether a log line is a WARN, an ERROR or a panic. The level is the second word, after the timestamp.
 fn is_alarming(line: &str) -> bool {
     matches!(line.split_whitespace().nth(1), Some("WARN" | "ERROR")) || line.contains("panicked at")
 }

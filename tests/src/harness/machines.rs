@@ -1,6 +1,7 @@
-//! Machine drivers for fleets: the `local` driver, and an `exec` driver with simulated agents that tests can break.
+//! Machine drivers for test fleets: the `local` driver, and an `exec` driver with simulated agents into which tests can
+//! inject faults.
 //!
-//! Machines outlive their controllers. They end when the slot is swept.
+//! Machines outlive their controllers. They are killed when the test's slot is swept.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -17,57 +18,57 @@ use super::{binary, command};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/harness/test_driver.py");
 
-/// Which driver a fleet has.
+/// The machine driver that a fleet's controllers use.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// `local`, with the test application's images.
+    /// The `local` driver, with the test application's images preloaded.
     Local,
-    /// `test`, see [`TestDriver`].
+    /// The `test` driver. See [`TestDriver`].
     Test,
 }
 
 /// A machine of the `local` driver.
 #[derive(Clone, Debug)]
 pub struct LocalMachine {
-    /// Also its host name.
+    /// The token that identifies the machine, which is also its host name.
     pub token: String,
-    /// Where the test reaches its proxy and its containers.
+    /// The address at which the test reaches the machine's proxy and containers.
     pub address: Ipv4Addr,
-    /// Its Docker engine.
+    /// The machine's Docker daemon.
     pub engine: Engine,
 }
 
-/// Controls and observes the driver `test`. Its methods panic if its directory cannot be written.
+/// Controls and observes the `test` machine driver. Its methods panic if the driver's directory cannot be written.
 #[derive(Clone, Debug)]
 pub struct TestDriver(PathBuf);
 
-/// A call that has begun.
+/// A call that the test driver has received. It may not have finished.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Such as `create`.
+    /// The driver operation, such as `create`.
     pub verb: String,
-    /// The machine's token, or empty.
+    /// The machine's token, or empty if the call is not about one machine.
     pub token: String,
-    /// The program's input.
+    /// The JSON request that the driver process received.
     pub request: Value,
-    /// When it began.
+    /// The time at which the call started.
     pub unix_ms: i64,
 }
 
-/// What the calls of a verb do instead of working.
+/// A fault that the test driver injects into the calls of one operation.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// They wait before they have any effect.
+    /// Calls block before they take effect.
     PauseBefore,
-    /// They have their effect, and wait before they reply.
+    /// Calls take effect, and block before they respond.
     PauseAfter,
-    /// They print text around a correct reply.
+    /// Calls print extra text around a correct response.
     Noise,
-    /// They print only text, and have no effect.
+    /// Calls print text that is not a valid response, and have no effect.
     Garbage,
-    /// They fail with this code, and have no effect.
+    /// Calls fail with this error code, and have no effect.
     Error(&'static str),
-    /// They have their effect, and fail with this code.
+    /// Calls take effect, and then fail with this error code.
     ErrorAfter(&'static str),
     /// `list` returns no machines.
     Empty,
@@ -75,16 +76,18 @@ pub enum Fault {
     NeverJoin,
 }
 
-/// `PATH` for drivers in Python. The system's interpreter comes first, because a version manager's shim slows every call.
+/// Returns the `PATH` for drivers written in Python. The system interpreter comes first, because a version manager's
+/// shim slows every call.
 #[must_use]
 pub fn search_path() -> String {
     format!("/usr/bin:{}", std::env::var("PATH").unwrap_or_default())
 }
 
-/// Writes the driver configuration of a slot, and returns its path. `settings` are more lines of the driver's table.
+/// Writes the machine driver configuration of a slot, and returns its path. `settings` are extra lines for the driver's
+/// TOML table.
 ///
 /// # Errors
-/// When it cannot be written, or the programs are not built.
+/// If the file cannot be written, or the binaries are not built.
 pub fn configure(slot: &Slot, kind: Kind, settings: &[String]) -> Result<PathBuf> {
     let table = match kind {
         // Machines get no route out of the test's network, so images come only from the cache or the built-in registry.
@@ -103,7 +106,8 @@ pub fn configure(slot: &Slot, kind: Kind, settings: &[String]) -> Result<PathBuf
             fs::create_dir_all(&directory)?;
             let programs = binary::path("berth")?.with_file_name("");
             let path = format!("{}:{}", programs.display(), search_path());
-            // A simulated agent must not inherit the priority of its controller.
+            // Reset the nice value, so that a simulated agent does not inherit the raised priority of the controller
+            // that calls the driver.
             let nice = "exec nice -n $((-$(nice))) python3 -BSE \"$@\"";
             let (arguments, path) = (json!(["-c", nice, "sh", SCRIPT, directory]), json!(path));
             format!(
@@ -116,7 +120,7 @@ pub fn configure(slot: &Slot, kind: Kind, settings: &[String]) -> Result<PathBuf
     Ok(file)
 }
 
-/// The machines of the `local` driver of the slot in `dir`, ordered by token.
+/// Returns the `local` driver's machines in the slot directory `dir`, ordered by token.
 #[must_use]
 pub fn local_machines(dir: &Path) -> Vec<LocalMachine> {
     let machine = |token: String| {
@@ -140,7 +144,7 @@ pub(super) fn power_off(dir: &Path, token: &str) -> Result<()> {
     Ok(())
 }
 
-/// The logs of the machines of both drivers.
+/// Returns the paths of the machines' log files, for both the `local` and the `test` driver.
 pub(super) fn logs(dir: &Path) -> Vec<PathBuf> {
     let parents = [dir.join("machines"), TestDriver::of(dir).0.join("machines")];
     let machines =
@@ -160,7 +164,7 @@ pub(super) fn sweep(dir: &Path) {
         if let (Some(owner), Ok(subnet)) =
             (owner, Subnet::try_from(format!("{}/24", Ipv4Addr::from(number << 8))))
         {
-            // This runs in `Drop`, possibly on a thread of another runtime.
+            // Use a separate thread, because this runs in `Drop`, possibly on a thread of another Tokio runtime.
             let removal = std::thread::spawn(move || -> Result<usize> {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
                 Ok(runtime.block_on(local::remove_all(&owner, subnet))?)
@@ -173,13 +177,13 @@ pub(super) fn sweep(dir: &Path) {
 // === impl TestDriver ===
 
 impl TestDriver {
-    /// The driver of the slot in `dir`.
+    /// Returns the test driver in the slot directory `dir`.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
         Self(dir.join("driver"))
     }
 
-    /// All calls so far, oldest first.
+    /// Returns all calls that the driver has received, oldest first.
     #[must_use]
     pub fn calls(&self) -> Vec<Call> {
         let call = |line: &String| {
@@ -191,26 +195,26 @@ impl TestDriver {
         self.lines("calls").iter().filter_map(call).collect()
     }
 
-    /// The calls of one verb.
+    /// Returns the calls of one driver operation, oldest first.
     #[must_use]
     pub fn calls_of(&self, verb: &str) -> Vec<Call> {
         self.calls().into_iter().filter(|call| call.verb == verb).collect()
     }
 
-    /// The tokens of the machines that exist, sorted.
+    /// Returns the sorted tokens of the machines that exist.
     #[must_use]
     pub fn machines(&self) -> Vec<String> {
         let parent = self.0.join("machines");
         names(&parent).into_iter().filter(|name| parent.join(name).join("machine.json").exists()).collect()
     }
 
-    /// A token for each time that a machine came to exist, oldest first.
+    /// Returns the token of every machine that was created, oldest first. A token that was created twice appears twice.
     #[must_use]
     pub fn created(&self) -> Vec<String> {
         self.lines("created")
     }
 
-    /// Gives the calls of a verb that begin from now on this fault. Calls that another fault has paused continue.
+    /// Injects a fault into all future calls of a driver operation. Calls that a previous fault has paused are resumed.
     pub fn set(&self, verb: &str, fault: Fault) {
         let text = match fault {
             Fault::PauseBefore => "pause-before".to_owned(),
@@ -225,16 +229,17 @@ impl TestDriver {
         self.write(&format!("fault-{verb}"), &text);
     }
 
-    /// Removes the fault of a verb. Paused calls continue, also those of a controller that was killed.
+    /// Removes the fault of a driver operation. Paused calls are resumed, including those of a controller that was
+    /// killed.
     pub fn clear(&self, verb: &str) {
         self.write(&format!("fault-{verb}"), "");
     }
 
-    /// The tokens of the calls that are paused now.
+    /// Returns the machine tokens of the operation's calls that are currently paused.
     #[must_use]
     pub fn paused(&self, verb: &str) -> Vec<String> {
         let prefix = format!("paused-{verb}-");
-        // A call that was killed leaves its file, and has no command line.
+        // A paused call that was killed leaves its marker file behind, but its process no longer has a command line.
         let is_alive =
             |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
         let files =
@@ -242,12 +247,12 @@ impl TestDriver {
         files.flat_map(|name| self.lines(&name)).collect()
     }
 
-    /// With this many machines, `create` fails with `quota`.
+    /// Sets the number of machines at which `create` starts to fail with `quota`. `None` removes the limit.
     pub fn set_quota(&self, machines: Option<usize>) {
         self.write("quota", &machines.map(|count| count.to_string()).unwrap_or_default());
     }
 
-    /// Gives a machine an interruption notice.
+    /// Gives a machine a Spot interruption notice with this deadline.
     pub fn notice(&self, token: &str, deadline_unix_s: i64) {
         self.write(&format!("notice-{token}"), &deadline_unix_s.to_string());
     }
@@ -257,7 +262,7 @@ impl TestDriver {
         self.act("power-off", &json!({ "token": token }));
     }
 
-    /// Deletes a machine without telling Berth.
+    /// Deletes a machine without Berth's knowledge.
     pub fn vanish(&self, token: &str) {
         self.act("vanish", &json!({ "token": token }));
     }
@@ -282,7 +287,7 @@ impl TestDriver {
         fs::write(&new, text).and_then(|()| fs::rename(&new, file)).expect("the fleet has the test driver");
     }
 
-    /// Only complete lines.
+    /// Returns the lines of a file in the driver's directory, without a last line that is still incomplete.
     fn lines(&self, name: &str) -> Vec<String> {
         let text = fs::read_to_string(self.0.join(name)).unwrap_or_default();
         text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')).map(str::to_owned).collect()

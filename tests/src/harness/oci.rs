@@ -1,4 +1,4 @@
-//! A small client of the OCI Distribution API, and layers of any size that need little memory.
+//! A small client of the OCI Distribution API, and generated image layers of any size that need little memory.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::fleet::Fleet;
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &[u8] = br#"{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":[]}}"#;
 
-/// A prime, so that content at the wrong offset shows.
+/// The size of the block that a generated layer repeats. It is prime, so that content at a wrong offset is detected.
 const BLOCK_BYTES: usize = 1_000_003;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -27,30 +27,27 @@ pub struct Client {
     login: Option<(String, String)>,
 }
 
-/// A blob that repeats one block.
+/// A generated image layer that consists of one repeated block.
 #[derive(Clone, Debug)]
 pub struct Layer {
-    /// Its digest.
     pub digest: String,
-    /// Its length.
+    /// The layer's size in bytes.
     pub size: u64,
     block: Bytes,
 }
 
-/// An HTTP client for loopback.
+/// Returns an HTTP client for loopback servers, which ignores proxy settings.
 ///
 /// # Panics
-/// When it cannot be built.
+/// If the client cannot be built.
 #[must_use]
 pub fn http_client() -> reqwest::Client {
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().expect("an HTTP client")
 }
 
-/// The response, if it has this status.
-///
-/// # Errors
-/// With the body of any other response.
+/// Sends a request, and returns the response if it has the expected status. Otherwise returns an error that includes
+/// the response body.
 pub async fn expect(request: RequestBuilder, expected: StatusCode) -> Result<Response> {
     let response = request.send().await?;
     let (status, path) = (response.status(), response.url().path().to_owned());
@@ -61,13 +58,13 @@ pub async fn expect(request: RequestBuilder, expected: StatusCode) -> Result<Res
 // === impl Client ===
 
 impl Client {
-    /// For a registry without authentication at `host:port`.
+    /// Creates a client without credentials for the registry at `address` (`host:port`).
     #[must_use]
     pub fn anonymous(address: &str) -> Self {
         Self { http: http_client(), origin: format!("http://{address}"), login: None }
     }
 
-    /// For the administrator, at the current address of a controller.
+    /// Creates a client with the administrator's key for a controller's registry, at the controller's current address.
     #[must_use]
     pub fn of(fleet: &Fleet, controller: usize) -> Self {
         let key = fleet.admin_key();
@@ -75,7 +72,7 @@ impl Client {
         Self { login, ..Self::anonymous(&fleet.aws_address_of(controller)) }
     }
 
-    /// A request with the client's credentials.
+    /// Builds a request with the client's credentials.
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let request = self.http.request(method, format!("{}{path}", self.origin));
         match &self.login {
@@ -84,19 +81,13 @@ impl Client {
         }
     }
 
-    /// Starts an upload, and returns its path.
-    ///
-    /// # Errors
-    /// When the registry rejects it.
+    /// Starts a blob upload, and returns the upload's path.
     pub async fn begin(&self, repository: &str) -> Result<String> {
         let request = self.request(Method::POST, &format!("/v2/{repository}/blobs/uploads/"));
         self.location(&expect(request.header(CONTENT_LENGTH, 0), StatusCode::ACCEPTED).await?)
     }
 
-    /// Appends a range of a layer to an upload, and returns the path for the next request.
-    ///
-    /// # Errors
-    /// When the registry rejects it.
+    /// Appends a byte range of a layer to an upload, and returns the path for the next request.
     pub async fn append(&self, upload: &str, layer: &Layer, range: Range<u64>) -> Result<String> {
         let request = self.request(Method::PATCH, upload).header(CONTENT_TYPE, "application/octet-stream");
         let request = request.header("content-range", format!("{}-{}", range.start, range.end - 1));
@@ -104,29 +95,20 @@ impl Client {
         self.location(&expect(request, StatusCode::ACCEPTED).await?)
     }
 
-    /// Ends an upload.
-    ///
-    /// # Errors
-    /// When the registry rejects it.
+    /// Completes the upload of a layer.
     pub async fn commit(&self, upload: &str, layer: &Layer) -> Result<()> {
         let separator = if upload.contains('?') { '&' } else { '?' };
         let request = self.request(Method::PUT, &format!("{upload}{separator}digest={}", layer.digest));
         expect(request.header(CONTENT_LENGTH, 0), StatusCode::CREATED).await.map(drop)
     }
 
-    /// Uploads a layer as Docker does.
-    ///
-    /// # Errors
-    /// When the registry rejects it.
+    /// Uploads a layer with the same sequence of requests as Docker.
     pub async fn push_blob(&self, repository: &str, layer: &Layer) -> Result<()> {
         let upload = self.append(&self.begin(repository).await?, layer, 0..layer.size).await?;
         self.commit(&upload, layer).await
     }
 
-    /// Pushes an image with one layer, and skips the blobs that the registry says it has.
-    ///
-    /// # Errors
-    /// When the registry rejects it.
+    /// Pushes an image with one layer. Skips the blobs that the registry already has.
     pub async fn push_image(&self, repository: &str, tag: &str, layer: &Layer) -> Result<()> {
         let config = Layer::of(Bytes::from_static(CONFIG), CONFIG.len() as u64);
         for blob in [layer, &config] {
@@ -150,10 +132,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Whether the registry says that it has a blob.
-    ///
-    /// # Errors
-    /// When it says neither yes nor no.
+    /// Returns whether the registry reports that it has a blob.
     pub async fn has(&self, repository: &str, layer: &Layer) -> Result<bool> {
         let path = format!("/v2/{repository}/blobs/{}", layer.digest);
         let status = self.request(Method::HEAD, &path).send().await?.status();
@@ -161,19 +140,13 @@ impl Client {
         Ok(status == StatusCode::OK)
     }
 
-    /// Starts to download a layer; [`Layer::check`] reads the rest.
-    ///
-    /// # Errors
-    /// When the registry does not serve it.
+    /// Starts to download a layer. Pass the response to [`Layer::check`] to read and verify the body.
     pub async fn open(&self, repository: &str, layer: &Layer) -> Result<Response> {
         expect(self.request(Method::GET, &format!("/v2/{repository}/blobs/{}", layer.digest)), StatusCode::OK)
             .await
     }
 
-    /// Downloads the manifest of a tag and its layer, and compares them with `layer`.
-    ///
-    /// # Errors
-    /// When either is missing or differs.
+    /// Downloads the manifest of a tag and its layer, and checks that they match `layer`.
     pub async fn pull_image(&self, repository: &str, tag: &str, layer: &Layer) -> Result<()> {
         let request = self.request(Method::GET, &format!("/v2/{repository}/manifests/{tag}"));
         let manifest = expect(request.header("accept", MANIFEST), StatusCode::OK).await?.text().await?;
@@ -190,7 +163,7 @@ impl Client {
 // === impl Layer ===
 
 impl Layer {
-    /// The same content for the same seed and size.
+    /// Generates a layer of pseudo-random bytes. The same seed and size always give the same content.
     #[must_use]
     pub fn random(seed: u64, size: u64) -> Self {
         let mut block = vec![0; BLOCK_BYTES];
@@ -198,10 +171,7 @@ impl Layer {
         Self::of(block.into(), size)
     }
 
-    /// Reads a download to its end.
-    ///
-    /// # Errors
-    /// When it breaks off or differs from this layer.
+    /// Reads a download to its end, and checks that it is complete and matches this layer.
     pub async fn check(&self, mut download: Response) -> Result<()> {
         let mut at = 0;
         while let Some(chunk) = download.chunk().await.with_context(|| format!("after {at} bytes"))? {

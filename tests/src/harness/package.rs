@@ -1,4 +1,5 @@
-//! The Debian package, and a machine to install it on: Debian 12 with systemd in namespaces (`tests/vm/container.sh`).
+//! Builds the Debian package, and boots a machine to install it on: Debian 12 with systemd, running in namespaces
+//! (`tests/vm/container.sh`).
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,14 +18,15 @@ use super::{binary, require_hosts};
 
 const BOOT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// See the module. Ends when dropped, with everything that runs there.
+/// A Debian 12 system with systemd, running in namespaces. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Machine {
-    /// `unshare`, which stays in front of the first process and takes it along when it ends.
+    /// The `unshare` process, which is the parent of the machine's init process and kills it on exit.
     unshare: Child,
 }
 
-/// The files of a Debian 12 with what the package recommends. They are fetched when they are missing.
+/// Returns a Debian 12 root file system with the packages that Berth's package recommends, and fetches it if it is
+/// missing. `None` means that the test is skipped.
 pub fn require_debian() -> Option<PathBuf> {
     if !require_hosts() {
         return None;
@@ -33,16 +35,14 @@ pub fn require_debian() -> Option<PathBuf> {
     met("Debian's packages (mmdebstrap, and apt that reaches them)", || disk.is_some()).then_some(disk)?
 }
 
-/// Makes the package of the programs under test, in a folder of its own.
-///
-/// # Errors
-/// When Debian's tools do not make it.
+/// Builds the Debian package from the binaries under test, with `folder` as the target directory. Returns the package's
+/// path.
 pub fn build(folder: &Path) -> Result<PathBuf> {
     let programs = binary::path("berth")?;
     let programs = programs.parent().context("a program is in a folder")?;
     let mut package = Command::new(root().join("deploy/package.sh"));
     package.arg("deb").env("BERTH_BIN_DIR", programs).env("CARGO_TARGET_DIR", folder);
-    // It is read once.
+    // Skip compression and debug symbols, because the package is read only once.
     package.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("DEB_BUILD_OPTIONS", "noautodbgsym");
     Ok(PathBuf::from(output(&mut package)?.trim()))
 }
@@ -50,10 +50,8 @@ pub fn build(folder: &Path) -> Result<PathBuf> {
 // === impl Machine ===
 
 impl Machine {
-    /// Boots one with these files and the test image, and waits until all its services run.
-    ///
-    /// # Errors
-    /// When it does not boot.
+    /// Boots a machine from the root file system `disk`, waits until all its services run, and loads the test image
+    /// into its Docker daemon.
     pub async fn boot(slot: &Slot, disk: &Path) -> Result<Self> {
         let folder = slot.dir().join("machine");
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
@@ -71,18 +69,12 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Runs a program there to its end.
-    ///
-    /// # Errors
-    /// When it fails.
+    /// Runs a command on the machine, and returns its stdout.
     pub fn run(&self, line: &[&str]) -> Result<String> {
         output(self.command()?.args(line))
     }
 
-    /// Puts a file into a folder that is there.
-    ///
-    /// # Errors
-    /// When it cannot be written.
+    /// Copies a file into an existing directory on the machine.
     pub fn copy(&self, file: &Path, folder: &str) -> Result<()> {
         let name = file.file_name().context("a file has a name")?;
         let there = PathBuf::from(format!("/proc/{}/root{folder}", self.init()?)).join(name);
@@ -112,7 +104,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         let init = self.init();
-        // First, because `unshare` prints an error when it fails to pass on its child's SIGKILL.
+        // Kill `unshare` first, because it prints an error when it fails to pass on its child's SIGKILL.
         let _ = self.unshare.kill();
         if let Ok(init) = init {
             signal(init, "KILL");

@@ -1,6 +1,7 @@
-//! Ports for servers that start later, or that stop and start again.
+//! Reserves ports for servers that start later, or that are stopped and restarted.
 //!
-//! A port from `bind(0)` is not reserved once it is closed: any outgoing connection or published container port can take it.
+//! A port from `bind(0)` is not reserved once it is closed: any outgoing connection or published container port can
+//! take it.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -10,23 +11,24 @@ use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
-/// Above the ports of slots, and below the kernel's ephemeral range.
+/// The ports that can be reserved: above the ports of test slots, and below the kernel's ephemeral range.
 const PORTS: Range<u16> = 24_000..32_000;
 
-/// The kernel releases these locks when the process ends.
+/// The locked files of the reserved ports. The kernel releases the locks when the process exits.
 static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// A free port that no other test on this machine gets while this process runs.
+/// Reserves a free port, which no other test on this machine gets while this process runs.
 ///
 /// # Errors
-/// When the lock files cannot be created, or all ports are taken.
+/// If the lock files cannot be created, or all ports are taken.
 pub fn reserve() -> Result<u16> {
     let folder = std::env::temp_dir().join("berth-e2e/ports");
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     for port in PORTS {
         let path = folder.join(port.to_string());
         let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
-        // Without SO_REUSEADDR, like some of the servers: an earlier run's connections in TIME_WAIT would block those.
+        // Bind without `SO_REUSEADDR`, as some of the servers do. An earlier run's connections in TIME_WAIT would block
+        // those servers.
         if lock.try_lock().is_ok() && TcpSocket::new_v4()?.bind((Ipv4Addr::UNSPECIFIED, port).into()).is_ok()
         {
             LOCKS.lock().push(lock);

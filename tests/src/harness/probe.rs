@@ -1,8 +1,8 @@
-//! A client that never stops: it asks every task of a service, over and over, and keeps the worst it saw.
+//! A probe that continuously sends requests to every task of a service, and records how many respond.
 //!
-//! It stands for a load balancer. In each round it asks the API which tasks run, then asks each of those and of the
-//! rounds before for `/healthz`. A round counts what answered 200; the lowest count is what "never fewer than the
-//! minimum" is about.
+//! It stands in for a load balancer. Each round queries the API for the running tasks, then requests `/healthz` from
+//! those and from the tasks that were healthy in the previous round. The lowest number of 200 responses in any round
+//! shows whether the service stayed at or above its minimum healthy count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -21,26 +21,26 @@ use super::http;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which address each container instance has.
+/// The IP address of each container instance's host.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
     hosts: BTreeMap<String, IpAddr>,
 }
 
-/// What a probe saw.
+/// The results that a [`Probe`] has recorded.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// How often it looked.
+    /// The number of completed rounds.
     pub rounds: usize,
-    /// The fewest tasks that answered in one round.
+    /// The lowest number of healthy tasks in any round.
     pub fewest: usize,
-    /// The most.
+    /// The highest number of healthy tasks in any round.
     pub most: usize,
-    /// The different texts that tasks answered `/` with, by their `revision=` line.
+    /// The distinct `revision=` values in the tasks' responses to `GET /`.
     pub revisions: BTreeSet<String>,
 }
 
-/// See the module. Stops when dropped.
+/// A background task that polls the health of a service's tasks. It stops when dropped.
 pub struct Probe {
     seen: Arc<Mutex<Seen>>,
     _task: JoinSet<()>,
@@ -53,7 +53,8 @@ impl Endpoints {
         Self { hosts }
     }
 
-    /// Where a task answers: the first host port of its first container that has one.
+    /// Returns the address at which a task serves requests: its host's IP address, and the first host port of any of
+    /// its containers.
     #[must_use]
     pub fn of(&self, task: &Task) -> Option<SocketAddr> {
         let host = self.hosts.get(id_of(task.container_instance_arn()))?;
@@ -77,7 +78,7 @@ impl Probe {
         Self { seen, _task: task }
     }
 
-    /// What was seen so far.
+    /// Returns the results so far.
     #[must_use]
     pub fn seen(&self) -> Seen {
         self.seen.lock().clone()
@@ -90,7 +91,7 @@ async fn probe(api: Api, service: String, endpoints: Endpoints, seen: Arc<Mutex<
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        // While no controller answers, the tasks known so far are all a client has.
+        // If no controller responds, keep probing the tasks that are already known, as a real client would.
         if let Ok(running) = running(&api, &service, &endpoints).await {
             known.extend(running);
         }
@@ -119,7 +120,7 @@ async fn running(api: &Api, service: &str, endpoints: &Endpoints) -> Result<Vec<
         .collect())
 }
 
-/// The revision of a task that is healthy.
+/// Returns the revision that a task reports, or `None` if the task is unhealthy.
 async fn ask(address: SocketAddr) -> Option<String> {
     http::get(address, "/healthz").await.ok()?;
     let body = http::get(address, "/").await.ok()?;

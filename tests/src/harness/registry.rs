@@ -1,4 +1,4 @@
-//! An image registry of a test's own, on loopback: engines take it without TLS there.
+//! A Docker image registry for a single test. It listens on loopback, where Docker accepts a registry without TLS.
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -14,11 +14,12 @@ use super::wait::try_until;
 
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Who may use a registry that asks: the name, the password, and that password as the registry keeps it (bcrypt).
+/// The login of a private test registry: the user name, the password, and the password's bcrypt hash.
 const LOGIN: (&str, &str, &str) =
     ("puller", "let-me-pull", "$2b$04$U0pwqv5gMpnCo43a4ERSiuat.O1h2HrSvMmKVlyvrT4AMM3Vmdo3G");
 
-/// See the module. When dropped it ends, and the machine's engine forgets its images.
+/// An image registry process on loopback. Dropping it stops the process, and removes its images from the machine's
+/// Docker daemon.
 #[derive(Debug)]
 pub struct Registry {
     process: Child,
@@ -30,18 +31,12 @@ pub struct Registry {
 // === impl Registry ===
 
 impl Registry {
-    /// Starts this program and waits until it answers.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Starts the registry binary `program` without authentication, and waits until it responds.
     pub async fn start(program: &Path) -> Result<Self> {
         Self::start_and_ask(program, false).await
     }
 
-    /// The same, and whoever wants an image has to log in: see [`Self::login`].
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Like [`Self::start`], but the registry requires the credentials from [`Self::login`].
     pub async fn start_private(program: &Path) -> Result<Self> {
         Self::start_and_ask(program, true).await
     }
@@ -78,26 +73,23 @@ impl Registry {
         Ok(registry)
     }
 
-    /// The name and the password that a private one wants.
+    /// Returns the user name and password that a private registry requires.
     #[must_use]
     pub fn login() -> (&'static str, &'static str) {
         (LOGIN.0, LOGIN.1)
     }
 
-    /// Where an image of this name is in it.
+    /// Returns the full reference of the image `name` in this registry.
     #[must_use]
     pub fn reference(&self, name: &str) -> String {
         format!("{}/{name}", self.address)
     }
 
-    /// Gives an image of the engine a place in the registry, and takes that name away from the engine again.
-    ///
-    /// # Errors
-    /// When the engine cannot push it.
+    /// Pushes Docker's local `image` to the registry as `name`, then removes the registry's tag from Docker again.
     pub fn push(&self, engine: &Engine, image: &str, name: &str) -> Result<()> {
         let reference = self.reference(name);
         engine.docker(&["tag", image, &reference])?;
-        // The machine's own client learns nothing of it.
+        // Use a separate Docker client configuration, so that the login is not stored in the user's own.
         let config = self.dir.path().join("client");
         let config = config.to_str().context("a folder with a name in UTF-8")?;
         if self.asks {
@@ -108,7 +100,7 @@ impl Registry {
         engine.docker(&["rmi", &reference]).map(drop)
     }
 
-    /// Ends it. Engines keep what they have of it.
+    /// Kills the registry. Docker daemons retain the images that they have pulled from it.
     pub fn stop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -123,7 +115,7 @@ impl Drop for Registry {
         let filter = format!("reference={}/*", self.address);
         let names = engine.docker(&["images", "--digests", "--format", format, "--filter", &filter]);
         for name in names.unwrap_or_default().split_whitespace().filter(|name| !name.contains("<none>")) {
-            // Its tag and its digest are names of one image: the last one to go takes it along.
+            // A tag and a digest are both references to the same image. Removing the last reference deletes the image.
             let _ = engine.docker(&["rmi", name]);
         }
     }

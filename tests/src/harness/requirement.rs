@@ -1,7 +1,8 @@
-//! What a test needs from the machine. A test that cannot run says so, and is counted; under `CI=true` it fails.
+//! Checks that the machine has what a test requires. A test that cannot run is reported and counted as skipped, or
+//! fails under `CI=true`.
 //!
-//! A kernel and services of the machine are nothing that a setup could bring, so what needs those may be skipped, except
-//! on the machine that has them all: `make vm` says that it is one (`BERTH_VM`).
+//! Setup scripts cannot install kernel features or system services, so tests that need those may be skipped even in CI.
+//! The exception is the virtual machine of `make vm`, which has them all and sets `BERTH_VM`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,14 +12,15 @@ use super::command::output;
 use super::engine::Engine;
 use super::hosts::Quotas;
 
-/// Whether a container engine answers and the test image is there.
+/// Returns whether Docker responds and has the test image.
 pub fn require_docker() -> bool {
     met("a container engine with the image berth-app:2 (`make images`)", || {
         Engine::local().has_image("berth-app:2")
     })
 }
 
-/// Whether this process may make hosts: network, mount and process namespaces with an engine in each.
+/// Returns whether this process can create simulated hosts: network, mount and PID namespaces with a Docker daemon in
+/// each.
 pub fn require_hosts() -> bool {
     met("root, to make hosts of network namespaces", || {
         let unshare = Command::new("unshare")
@@ -28,7 +30,8 @@ pub fn require_hosts() -> bool {
     }) && require_docker()
 }
 
-/// Whether hosts can have this file system with quotas: [`require_hosts`], and a kernel that knows both and has loop devices.
+/// Returns whether simulated hosts can use this file system with quotas. That needs [`require_hosts`], and a kernel
+/// with the file system, its quotas and loop devices.
 pub fn require_quotas(file_system: Quotas) -> bool {
     let name = file_system.name();
     require_hosts()
@@ -38,7 +41,8 @@ pub fn require_quotas(file_system: Quotas) -> bool {
         && offered(&format!("a kernel with {name}, its quotas and loop devices"), || mounts(file_system))
 }
 
-/// Whether the kernel mounts such a file system, which is gone with the process that tried.
+/// Returns whether the kernel can mount this file system with quotas. The trial mount is in a private namespace, and
+/// disappears with its process.
 fn mounts(file_system: Quotas) -> bool {
     let Ok(folder) = tempfile::tempdir() else { return false };
     let (name, options) = (file_system.name(), file_system.mount_options());
@@ -46,7 +50,8 @@ fn mounts(file_system: Quotas) -> bool {
     output(Command::new("unshare").args(["--mount", "sh", "-c", &script]).current_dir(&folder)).is_ok()
 }
 
-/// Whether packets of hosts can be late and get lost: [`require_hosts`], and a kernel with netem.
+/// Returns whether the packets of simulated hosts can be delayed and dropped. That needs [`require_hosts`] and a kernel
+/// with netem.
 pub fn require_netem() -> bool {
     offered("a kernel with netem", || {
         let line = ["--net", "tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"];
@@ -54,7 +59,7 @@ pub fn require_netem() -> bool {
     }) && require_hosts()
 }
 
-/// Whether this machine is an NFS server, and may mount what it serves.
+/// Returns whether this machine runs an NFS server and can mount NFS exports.
 pub fn require_nfs() -> bool {
     offered("an NFS server on this machine (package nfs-kernel-server)", || {
         let threads = std::fs::read_to_string("/proc/fs/nfsd/threads").unwrap_or_default();
@@ -62,7 +67,8 @@ pub fn require_nfs() -> bool {
     })
 }
 
-/// Whether hosts can have tunnels: [`require_hosts`], and WireGuard in the kernel or as a program.
+/// Returns whether simulated hosts can use WireGuard. That needs [`require_hosts`], and either the kernel module or
+/// `wireguard-go`.
 pub fn require_wireguard() -> bool {
     let answers = |program: &str| output(Command::new(program).arg("--version")).is_ok();
     require_hosts()
@@ -71,7 +77,7 @@ pub fn require_wireguard() -> bool {
         })
 }
 
-/// Whether the engine has the image `berth-shell:1`, which has a shell. It is made when it is missing.
+/// Returns whether Docker has the image `berth-shell:1`, which contains a shell. Builds the image if it is missing.
 pub fn require_shell_image() -> bool {
     require_docker()
         && met("an image with a shell (`deploy/images.sh shell`)", || {
@@ -79,19 +85,19 @@ pub fn require_shell_image() -> bool {
         })
 }
 
-/// The program of an image registry. It is fetched when it is missing.
+/// Returns the path of the `docker-registry` binary, and fetches it if it is missing.
 pub fn require_registry() -> Option<PathBuf> {
     let program = script("fetch.sh", &["docker-registry", "docker-registry"]);
     met("an image registry (`make setup`)", || program.is_some()).then_some(program)?
 }
 
-/// SeaweedFS's `weed`, an S3-compatible store. It is installed when it is missing.
+/// Returns the path of `weed`, the binary of the S3-compatible store SeaweedFS, and installs it if it is missing.
 pub fn require_seaweed() -> Option<PathBuf> {
     let program = script("conda-program.sh", &["seaweedfs=4.18", "weed"]);
     met("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
 }
 
-/// OpenSSH's server, which is fetched if it is not installed, and its client.
+/// Returns the path of OpenSSH's server, and fetches it if it is not installed. Also requires the `ssh` client.
 pub fn require_sshd() -> Option<PathBuf> {
     let installed = Some(PathBuf::from("/usr/sbin/sshd")).filter(|path| path.is_file());
     let sshd = installed.or_else(|| script("fetch.sh", &["openssh-server", "sshd"]));
@@ -100,32 +106,34 @@ pub fn require_sshd() -> Option<PathBuf> {
         .then_some(sshd)?
 }
 
-/// Whether skopeo is installed.
+/// Returns whether skopeo is installed.
 pub fn require_skopeo() -> bool {
     met("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
 }
 
-/// A shell and the usual programs in one static file. It is fetched when it is missing.
+/// Returns the path of a static BusyBox binary, and fetches it if it is missing.
 pub fn require_busybox() -> Option<PathBuf> {
     let program = script("fetch.sh", &["busybox-static", "busybox"]);
     met("a static busybox (`make setup`)", || program.is_some()).then_some(program)?
 }
 
-/// Chromium, and with it the path of axe-core, which is fetched when it is missing.
+/// Checks that Chromium is installed, and returns the path of axe-core, which is fetched if it is missing.
 pub fn require_browser() -> Option<PathBuf> {
     let is_there = output(Command::new("chromium").arg("--version")).is_ok();
     let axe = is_there.then(|| script("axe.sh", &[])).flatten();
     met("chromium, and axe-core from npm (`make setup`)", || axe.is_some()).then_some(axe)?
 }
 
-/// The Python that has the AWS clients of `tests/api/clients/requirements.txt`. They are installed when they are missing.
+/// Returns the Python interpreter that has the AWS clients in `tests/api/clients/requirements.txt`, and installs them
+/// if they are missing.
 pub fn require_aws_clients() -> Option<PathBuf> {
     static PYTHON: std::sync::OnceLock<Option<PathBuf>> = std::sync::OnceLock::new();
     let python = PYTHON.get_or_init(|| Some(script("aws-clients.sh", &[])?.join("bin/python")));
     met("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
 }
 
-/// The Python of the gRPC examples and grpcurl, which are installed if missing. The examples also need Go and jq.
+/// Returns the paths of the gRPC examples' Python interpreter and of grpcurl, and installs them if they are missing.
+/// Also requires Go and jq.
 pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
     let install = || {
         output(Command::new("go").arg("version")).ok()?;
@@ -137,13 +145,14 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
     met("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
 }
 
-/// OpenTofu, which is installed if missing.
+/// Returns the path of OpenTofu, and installs it if it is missing.
 pub fn require_tofu() -> Option<PathBuf> {
     let tofu = script("conda-program.sh", &["opentofu=1.11.5", "tofu"]);
     met("OpenTofu (`make setup`)", || tofu.is_some()).then_some(tofu)?
 }
 
-/// Terraform's AWS provider: `BERTH_AWS_PROVIDER`, or else one that is installed if missing.
+/// Returns the path of Terraform's AWS provider: `BERTH_AWS_PROVIDER` if that is set, otherwise a copy that is
+/// installed on demand.
 pub fn require_aws_provider() -> Option<PathBuf> {
     let installed =
         || script("conda-program.sh", &["terraform-provider-aws=6.46.0", "terraform-provider-aws_v*"]);
@@ -152,26 +161,28 @@ pub fn require_aws_provider() -> Option<PathBuf> {
         .then_some(provider)?
 }
 
-/// Whether programs can be run with a shifted clock.
+/// Returns whether `faketime` is available to run processes with a shifted clock.
 pub fn require_faketime() -> bool {
     met("faketime (`deploy/setup.sh tests`)", || {
         output(Command::new("faketime").args(["now", "true"])).is_ok()
     })
 }
 
-/// A folder with AWS's session-manager-plugin. It is built when it is missing.
+/// Returns the directory that contains AWS's session-manager-plugin, and builds the plugin if it is missing.
 pub fn require_session_plugin() -> Option<PathBuf> {
     let folder = script("go-program.sh", &["session-manager-plugin"]);
     met("AWS's session-manager-plugin (needs Go)", || folder.is_some()).then_some(folder)?
 }
 
-/// A program of `deploy/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker `h2spec`. It is built when it is missing.
+/// Returns the path of a binary from `deploy/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker
+/// `h2spec`. Builds it if it is missing.
 pub fn require_go_program(name: &str) -> Option<PathBuf> {
     let folder = script("go-program.sh", &[name]);
     met(&format!("{name} (needs Go)"), || folder.is_some()).then(|| Some(folder?.join(name)))?
 }
 
-/// gVisor's `runsc`, where somebody brought it: building it takes minutes.
+/// Returns the path of gVisor's `runsc` if it has already been built. It is not built on demand, because that takes
+/// minutes.
 pub fn require_runsc() -> Option<PathBuf> {
     let folder = script("go-program.sh", &["runsc", "--if-there"]);
     if folder.is_none() {
@@ -180,14 +191,14 @@ pub fn require_runsc() -> Option<PathBuf> {
     Some(folder?.join("runsc"))
 }
 
-/// The path that a script of `deploy/` prints, once it has brought what is there.
+/// Runs an installer script in `deploy/`, and returns the path that it prints, or `None` if it fails.
 pub(super) fn script(name: &str, arguments: &[&str]) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
     let printed = output(Command::new(path).args(arguments)).ok()?;
     Some(PathBuf::from(printed.trim()))
 }
 
-/// Whether the kernel has a part that may be a module, which is loaded then.
+/// Returns whether the kernel has this file system or module, and loads the module if necessary.
 fn has_module(name: &str) -> bool {
     let file_systems = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
     file_systems.split_whitespace().any(|known| known == name)
@@ -195,7 +206,8 @@ fn has_module(name: &str) -> bool {
         || output(Command::new("modprobe").arg(name)).is_ok()
 }
 
-/// What only some machines have.
+/// Checks a requirement that only some machines meet. If it is unmet, the test is skipped even in CI, unless `BERTH_VM`
+/// is set.
 fn offered(what: &str, check: impl FnOnce() -> bool) -> bool {
     if std::env::var_os("BERTH_VM").is_some() {
         return met(what, check);
@@ -224,7 +236,8 @@ pub(super) fn met(what: &str, check: impl FnOnce() -> bool) -> bool {
     false
 }
 
-/// The run's list of skipped tests, for the closing line of `make test`.
+/// Prints a skip message, and appends it to the list of skipped tests (`BERTH_SKIP_LIST`) that `make test` summarises
+/// at the end.
 #[expect(clippy::print_stderr, reason = "a skipped test has to be seen")]
 fn record(line: &str) {
     eprintln!("{line}");

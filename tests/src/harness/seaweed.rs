@@ -1,4 +1,4 @@
-//! An S3-compatible store of a test's own: SeaweedFS on loopback, with one bucket and one access key.
+//! An S3-compatible store for a single test: SeaweedFS on loopback, with one bucket and one access key.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,10 +17,10 @@ const STARTS_WITHIN: Duration = Duration::from_secs(90);
 const BUCKET: &str = "images";
 const KEY: (&str, &str) = ("BERTHTESTKEY", "secret-of-the-test-bucket");
 
-/// Its servers, by the prefix of their flags. Each has a port and one for gRPC.
+/// The SeaweedFS servers, named by the prefix of their flags. Each has an HTTP port and a gRPC port.
 const SERVERS: [&str; 4] = ["s3", "filer", "volume", "master"];
 
-/// See the module. It ends when it is dropped.
+/// A SeaweedFS process on loopback. It is killed when dropped.
 #[derive(Debug)]
 pub struct Seaweed {
     child: Child,
@@ -30,10 +30,7 @@ pub struct Seaweed {
 // === impl Seaweed ===
 
 impl Seaweed {
-    /// Starts `weed`; it is not ready yet.
-    ///
-    /// # Errors
-    /// When it cannot be run.
+    /// Starts the `weed` binary, without waiting until it is ready.
     pub fn spawn(program: &Path) -> Result<Self> {
         let slot = Slot::take()?;
         let dir = slot.dir();
@@ -59,15 +56,14 @@ impl Seaweed {
         Ok(Self { child: command.spawn().with_context(|| format!("start {command:?}"))?, slot })
     }
 
-    /// Waits until the bucket exists and stores objects, and returns the flags with which a controller uses it.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Waits until the bucket exists and can store objects. Returns the flags that make a controller use it as its blob
+    /// store.
     pub async fn ready(&self) -> Result<Vec<String>> {
         let [s3, filer] = [0, 2].map(|index| format!("http://127.0.0.1:{}", self.slot.port(index)));
         let client = oci::http_client();
         let ready = try_until(STARTS_WITHIN, async || {
-            // A directory below `buckets` is a bucket. Small files would not need a volume.
+            // Writing to a directory below `buckets` creates a bucket. The file is large enough to need a SeaweedFS
+            // volume, which a small file would not.
             let file = client.put(format!("{filer}/buckets/{BUCKET}/ready")).body(vec![1; 1 << 16]);
             oci::expect(file, StatusCode::CREATED).await?;
             oci::expect(client.get(format!("{s3}/{BUCKET}/ready")), StatusCode::FORBIDDEN).await
@@ -85,7 +81,7 @@ impl Drop for Seaweed {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // No flag moves these.
+        // Remove the gRPC sockets that SeaweedFS creates in `/tmp`, because it has no flag to put them elsewhere.
         for (index, server) in (1..).step_by(2).zip(SERVERS) {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{}.sock", self.slot.port(index)));
         }

@@ -1,7 +1,9 @@
-//! Three real controllers and any number of simulated hosts, each with an agent session and a proxy session.
+//! A large-scale simulation: three real controllers and any number of simulated hosts, each with an agent session and a
+//! proxy session.
 //!
-//! One process runs all agents (`berth-agent --sim-full`). One runs all proxies but the last (`berth-proxy --sim-count`), and a
-//! third runs that one, which builds the whole routing table as a real proxy does. No task address is ever contacted.
+//! One process runs all agents (`berth-agent --sim-full`). A second runs all proxies but the last
+//! (`berth-proxy --sim-count`). A third runs the last proxy, which builds the whole routing table as a real proxy does.
+//! No task address is ever contacted.
 
 mod workload;
 
@@ -21,21 +23,21 @@ use super::{binary, http};
 pub use workload::{TASKS_PER_SERVICE, Workload};
 use workload::{WATCHED_GROUP, WATCHED_NAME};
 
-/// The prefix of the hosts' names, by which a controller matches a proxy with its instance.
+/// The prefix of the simulated hosts' names. A controller matches a proxy with its container instance by host name.
 const HOST: &str = "sim";
 
-/// See the module.
+/// Real controllers with simulated agents and proxies, and the services that run on them.
 #[derive(Debug)]
 pub struct Simulation {
-    /// The process of all agents.
+    /// The process that simulates all agents.
     pub agents: Daemon,
-    /// The process of all proxies but one.
+    /// The process that simulates all proxies except `whole_proxy`.
     pub proxies: Daemon,
-    /// The process of the proxy that has the whole table.
+    /// The process of the one proxy that builds the whole routing table.
     pub whole_proxy: Daemon,
-    /// The controllers.
+    /// The fleet of real controllers.
     pub fleet: Fleet,
-    /// The services.
+    /// The services that run on the simulated hosts.
     pub workload: Workload,
     hosts: usize,
     timeout: Duration,
@@ -46,11 +48,11 @@ pub struct Simulation {
 // === impl Simulation ===
 
 impl Simulation {
-    /// Starts three hosts or more beside the controllers of a fleet without agents, and runs the services on them. Each step
-    /// may take `timeout`, and is passed to `progress` when it is done.
+    /// Starts at least three simulated hosts for a fleet without agents, and runs the services on them. Each step may
+    /// take up to `timeout`, and is reported to `progress` when it completes.
     ///
     /// # Panics
-    /// When a step fails or times out. The message says how far it got, and the controllers' logs are printed.
+    /// If a step fails or times out. The message reports how far the step got, and the controllers' logs are printed.
     pub async fn start(
         fleet: Fleet,
         (hosts, services): (usize, usize),
@@ -83,31 +85,32 @@ impl Simulation {
         simulation
     }
 
-    /// Registers a target. Returns the time from the request until the last proxy had it.
+    /// Registers a target, and returns the time from the request until the last proxy had received it.
     ///
     /// # Errors
-    /// When it does not reach all of them in time.
+    /// If the change does not reach all proxies in time.
     pub async fn change_route(&mut self) -> Result<Duration> {
         let began_ms = Clock::system().unix_ms();
         self.add_target().await?;
         Ok(between(began_ms, self.await_proxies().await?))
     }
 
-    /// Registers a Cloud Map instance. Returns the time from the request until the last agent had its DNS record.
+    /// Registers a Cloud Map instance, and returns the time from the request until the last agent had received its DNS
+    /// record.
     ///
     /// # Errors
-    /// When it does not reach all of them in time.
+    /// If the change does not reach all agents in time.
     pub async fn change_name(&mut self) -> Result<Duration> {
         let began_ms = Clock::system().unix_ms();
         self.add_record().await?;
         Ok(between(began_ms, self.await_agents().await?))
     }
 
-    /// Makes both changes, which only a host with two working and up-to-date sessions receives. Returns the time from
-    /// `since_ms` until the last host had them.
+    /// Registers a target and a Cloud Map instance, and returns the time from `since_ms` until the last host had
+    /// received both. A host receives both only if its agent and proxy sessions are working and up to date.
     ///
     /// # Errors
-    /// When they do not reach all hosts in time.
+    /// If the changes do not reach all hosts in time.
     pub async fn change_all(&mut self, since_ms: i64) -> Result<Duration> {
         self.add_target().await?;
         self.add_record().await?;
@@ -117,7 +120,7 @@ impl Simulation {
     /// Closes every connection from a simulated host to a controller, and returns how many there were.
     ///
     /// # Errors
-    /// When this process may not access the sockets of its children.
+    /// If this process may not access the sockets of its children.
     pub fn disconnect_all(&self) -> Result<usize> {
         let controllers: Vec<&str> =
             (0..self.fleet.controllers()).map(|number| self.fleet.controller_address(number)).collect();
@@ -128,10 +131,10 @@ impl Simulation {
         Ok(connections.iter().filter(|connection| connection.shutdown(Shutdown::Both).is_ok()).count())
     }
 
-    /// Stops the hosts and then the controllers, whose logs are checked.
+    /// Stops the simulated hosts and then the controllers, and checks the controllers' logs.
     ///
     /// # Panics
-    /// When a process does not exit cleanly.
+    /// If a process does not exit cleanly.
     pub async fn finish(mut self) {
         for daemon in [&mut self.whole_proxy, &mut self.proxies, &mut self.agents] {
             let status = daemon.terminate(self.timeout).await.expect("a simulator exits");
@@ -158,8 +161,9 @@ impl Simulation {
         self.await_watched("agents", &[&self.agents], self.records).await
     }
 
-    /// When the last host saw the watched group or name grow to this size. The simulators record the time, so it does not
-    /// depend on how often they are polled.
+    /// Waits until every host has seen the watched target group or DNS name grow to `size` entries, and returns the
+    /// Unix time in milliseconds at which the last host did. The simulators record that time, so it does not depend on
+    /// the polling interval.
     async fn await_watched(&self, what: &str, daemons: &[&Daemon], size: usize) -> Result<i64> {
         try_until(self.timeout, async || {
             let (mut reached, mut at_ms) = (0, 0);
@@ -181,7 +185,7 @@ impl Simulation {
 }
 
 async fn start_agents(fleet: &Fleet, hosts: usize, timeout: Duration) -> Result<Daemon> {
-    // Room for 36 tasks on each host.
+    // 4608 CPU units are enough for 36 tasks on each host.
     let host = format!("--host-name {HOST} --zone a,b,c --cpu-units 4608");
     let flags = format!("--runtime sim --sim-full --sim-count {hosts} --sim-watch {WATCHED_NAME} {host}");
     let agents = spawn(fleet, "agents", "agent", &flags).await?;
@@ -214,7 +218,7 @@ async fn spawn(fleet: &Fleet, name: &str, component: &str, flags: &str) -> Resul
     Ok(daemon)
 }
 
-/// Copies of the sockets that connect a child process to these addresses.
+/// Returns duplicates of the sockets with which the daemon's process is connected to these addresses.
 fn connections_to(addresses: &[&str], daemon: &Daemon) -> Result<Vec<TcpStream>> {
     let pid = daemon.pid().with_context(|| format!("{} is not running", daemon.name()))?;
     let child = pidfd_open(Pid::from_raw(i32::try_from(pid)?).context("a process ID")?, PidfdFlags::empty())?;
@@ -223,7 +227,7 @@ fn connections_to(addresses: &[&str], daemon: &Daemon) -> Result<Vec<TcpStream>>
         let number = entry?.file_name().to_string_lossy().parse()?;
         let socket = match pidfd_getfd(&child, number, PidfdGetfdFlags::empty()) {
             Ok(copy) => TcpStream::from(copy),
-            // It was closed meanwhile.
+            // The file descriptor was closed after the directory was listed.
             Err(rustix::io::Errno::BADF) => continue,
             Err(error) => return Err(error).with_context(|| format!("copy a socket of {}", daemon.name())),
         };

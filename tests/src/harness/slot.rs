@@ -1,8 +1,9 @@
-//! A numbered place on this machine for one fleet: a folder, a range of addresses and ports, names of interfaces.
+//! Slots, which isolate the fleets on one machine. Each numbered slot has a directory, a range of addresses and ports,
+//! and interface names.
 //!
-//! A slot belongs to whoever holds the lock on its lock file, and the kernel gives the lock back with the process. So
-//! a folder whose lock is free was left behind by a run that was killed, and the next run takes away what it finds:
-//! several runs at a time and runs that were killed need nothing else.
+//! A slot belongs to the process that holds the lock on its lock file, and the kernel releases the lock when that
+//! process exits. A slot directory whose lock is free was therefore left behind by a killed run, and the next run
+//! cleans it up. Concurrent runs and killed runs need no other coordination.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -18,20 +19,22 @@ use super::engine::Engine;
 use super::hosts;
 use super::watchdog::{LIMIT, Watchdog};
 
-/// As many tests as run side by side, see [`turn`]: most of their time goes by waiting, and beyond this number two cores are
-/// late for the timeouts that tests are about.
+/// The number of tests that run concurrently (see [`turn`]). Tests mostly wait, but with more than this, two cores are
+/// too slow for the timeouts under test.
 const PLACES: usize = 4;
 static TURNS: Semaphore = Semaphore::const_new(PLACES);
 
 const SLOTS: u8 = 100;
 const PORTS_A_SLOT: u16 = 40;
-/// Below the kernel's range for outgoing connections and for published container ports.
+/// The first port of slot 0. All slot ports are below the kernel's ephemeral range, which outgoing connections and
+/// published container ports use.
 const FIRST_PORT: u16 = 20_000;
 const INSTANCES_FILE: &str = "container-instances";
-/// Lists of instances whose containers are the slot's: a fleet's, and that of the demo's script.
+/// The files that list the container instances whose containers belong to a slot: one written by a fleet, and one by
+/// the demo script.
 const INSTANCES_FILES: [&str; 2] = [INSTANCES_FILE, "demo/instances"];
 
-/// See the module. Swept when dropped, as far as that works.
+/// An exclusively locked slot for one test. Dropping it cleans up its resources on a best-effort basis.
 #[derive(Debug)]
 pub struct Slot {
     number: u8,
@@ -40,13 +43,13 @@ pub struct Slot {
     _watchdog: Watchdog,
 }
 
-/// The right to load the machine.
+/// A permit to run a test that loads the machine. It is released when dropped.
 #[derive(Debug)]
 pub struct Turn {
     _permit: SemaphorePermit<'static>,
 }
 
-/// One of the places for tests that run side by side, as soon as there is one.
+/// Waits until fewer than the maximum number of tests are running, and returns a permit to run one.
 pub async fn turn() -> Turn {
     Turn { _permit: TURNS.acquire().await.expect("it is never closed") }
 }
@@ -54,18 +57,15 @@ pub async fn turn() -> Turn {
 // === impl Slot ===
 
 impl Slot {
-    /// Sweeps what dead runs left behind and takes the first free slot.
+    /// Cleans up the slots that killed runs left behind, and takes the first free slot.
     ///
     /// # Errors
-    /// When the folder of slots cannot be used, or every slot is taken.
+    /// If the directory of slots cannot be used, or every slot is taken.
     pub fn take() -> Result<Self> {
         Self::take_for(LIMIT)
     }
 
-    /// As [`Slot::take`], for as long as `limit`: beyond it the process is ended.
-    ///
-    /// # Errors
-    /// When the folder of slots cannot be used, or every slot is taken.
+    /// Like [`Slot::take`], but the watchdog aborts the process if the slot is held for longer than `limit`.
     pub fn take_for(limit: Duration) -> Result<Self> {
         let root = std::env::temp_dir().join("berth-e2e");
         std::fs::create_dir_all(&root).with_context(|| format!("create {}", root.display()))?;
@@ -73,7 +73,8 @@ impl Slot {
         for number in 0..SLOTS {
             let lock_path = root.join(format!("{number}.lock"));
             let dir = root.join(number.to_string());
-            // The folder is the first thing of a slot and the last: without it there is nothing to sweep.
+            // A slot's directory is created first and removed last, so a slot without a directory has nothing to clean
+            // up.
             if taken.is_some() && !dir.exists() {
                 continue;
             }
@@ -94,36 +95,33 @@ impl Slot {
         Ok(slot)
     }
 
-    /// A small number, unique among the runs of this machine.
+    /// Returns the slot's number, which is unique among the tests that are running on this machine.
     #[must_use]
     pub fn number(&self) -> u8 {
         self.number
     }
 
-    /// The slot's own folder.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The slot's port number `index` on loopback.
+    /// Returns the loopback port with this index in the slot's port range.
     #[must_use]
     pub fn port(&self, index: u16) -> u16 {
         assert!(index < PORTS_A_SLOT, "a slot has {PORTS_A_SLOT} ports");
         FIRST_PORT + u16::from(self.number) * PORTS_A_SLOT + index
     }
 
-    /// Remembers container instances whose containers are to be swept from the machine's own engine.
-    ///
-    /// # Errors
-    /// When the list cannot be written.
+    /// Records the container instances whose containers [`Self::sweep`] must remove from the machine's own Docker
+    /// daemon.
     pub fn remember_instances(&self, ids: &[String]) -> Result<()> {
         std::fs::write(self.dir.join(INSTANCES_FILE), ids.join("\n")).context("write the list of instances")
     }
 
-    /// Takes away whatever is on the machine under this slot's number.
+    /// Removes everything that belongs to this slot: processes, containers, cgroups, interfaces, mounts and files.
     pub fn sweep(&self) {
-        // Twice, because a driver's call may start a machine while the first pass runs.
+        // Kill in two passes, because a call to a machine driver may start a machine during the first pass.
         kill_users_of(&self.dir);
         kill_users_of(&self.dir);
         super::machines::sweep(&self.dir);
@@ -152,18 +150,20 @@ impl Drop for Slot {
     }
 }
 
-/// Where the agent of an instance may have files for its tasks.
+/// Returns the directories in which the agent of a container instance may store task files.
 pub(super) fn task_files(instance: &str) -> impl Iterator<Item = PathBuf> {
     ["/run/berth", "/dev/shm/berth"].into_iter().map(move |folder| Path::new(folder).join(instance))
 }
 
-/// An agent that was killed leaves the interface of its task endpoint; one that ended has taken it away.
+/// Removes the task endpoint's network interface, which a killed agent leaves behind. An agent that shuts down
+/// gracefully removes it itself.
 fn remove_interface(instance: &str) {
     let name = format!("berth-{}", instance.get(..8).unwrap_or(instance));
     let _ = Command::new("ip").args(["link", "delete", "dev", &name]).stderr(Stdio::null()).status();
 }
 
-/// Without this a folder with a disk of its own stays, and the next fleet would find what is on it.
+/// Unmounts everything below `dir`. Otherwise a mount point could not be removed, and the next fleet would find its old
+/// contents.
 fn unmount_below(dir: &Path) {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let below =
@@ -173,8 +173,8 @@ fn unmount_below(dir: &Path) {
     }
 }
 
-/// Kills every process that has a path of the folder on its command line. A fleet's end with the test anyway; those of
-/// the demo are made to outlive who started them.
+/// Kills every process whose command line contains a path inside `dir`. A fleet's processes exit with the test anyway,
+/// but the demo's processes are designed to outlive their parent.
 fn kill_users_of(dir: &Path) {
     let inside = format!("{}/", dir.display());
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();

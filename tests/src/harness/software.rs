@@ -1,4 +1,5 @@
-//! Images of real software, which `deploy/software-images.sh` builds from Debian's packages. Each also has a shell.
+//! Docker images of real software, which `deploy/software-images.sh` builds from Debian's packages. Each image also has
+//! a shell.
 
 use anyhow::Result;
 
@@ -16,7 +17,7 @@ pub const NGINX: &str = "berth-nginx:1";
 /// `GET /` needs no database.
 pub const SHOP: &str = "berth-shop:1";
 
-/// Whether the machine's engine has these images. They are built if they are missing or out of date.
+/// Returns whether the machine's Docker daemon has these images. Builds them if they are missing or out of date.
 pub fn require_software(images: &[&str]) -> bool {
     let names: Vec<&str> =
         images.iter().map(|image| image.trim_start_matches("berth-").trim_end_matches(":1")).collect();
@@ -29,10 +30,7 @@ pub fn require_software(images: &[&str]) -> bool {
 // === impl Fleet ===
 
 impl Fleet {
-    /// Copies images from the machine's engine to the engine of every agent.
-    ///
-    /// # Errors
-    /// When an image is missing or an engine fails.
+    /// Copies images from the machine's Docker daemon to the Docker daemon of every agent.
     pub fn load_images(&self, images: &[&str]) -> Result<()> {
         (0..self.agents()).try_for_each(|agent| copy_images(images, &self.engine(agent)))
     }

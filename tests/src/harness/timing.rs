@@ -1,17 +1,18 @@
 //! Keeps leader elections rare on a machine that several fleets overload.
 //!
-//! A controller's defaults assume a host of its own. Beside dozens of runnable processes a vote takes longer than the default
-//! election timeout, so elections fail one after another and the cluster has no leader for seconds.
+//! A controller's default timeouts assume a dedicated host. Among dozens of runnable processes, a vote takes longer
+//! than the default election timeout, so elections fail repeatedly and the Raft cluster has no leader for seconds.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Three times the default. A failover still ends before a controller disconnects its agents, and before a read times out.
+/// The environment variable that sets the election timeout to three times its default. A failover still completes
+/// before a controller disconnects its agents or a read times out.
 pub const ELECTION_TIMEOUT: (&str, &str) = ("BERTH_ELECTION_TIMEOUT", "750ms");
 
 static USES_DEFAULTS: AtomicBool = AtomicBool::new(false);
 
-/// For programs that measure: from now on, controllers start with their default timeouts and priority.
+/// Makes all controllers that start after this call use their default timeouts and priority. Benchmarks call this.
 pub fn use_defaults() {
     USES_DEFAULTS.store(true, Ordering::Relaxed);
 }
@@ -20,7 +21,8 @@ pub(super) fn uses_defaults() -> bool {
     USES_DEFAULTS.load(Ordering::Relaxed)
 }
 
-/// Adds what precedes a controller on its command line. Without root, `nice` runs it at the normal priority.
+/// Prefixes a controller's command with `nice` to raise its priority, and sets the longer election timeout. Without
+/// root, `nice` runs the controller at normal priority.
 pub(super) fn prepare_controller(command: &mut Command) {
     if !uses_defaults() {
         command.args(["nice", "-n", "-5"]).envs([ELECTION_TIMEOUT]);

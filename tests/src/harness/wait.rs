@@ -1,29 +1,31 @@
-//! The one way a test waits: for a condition, with a deadline.
+//! Polls a condition until a deadline. This is the only way in which tests wait.
 //!
-//! A condition is an async closure; an error means "not yet" and says what is still missing, so that a deadline
-//! missed can tell how far it came.
+//! A condition is an async closure. An error means "not yet" and describes what is still missing, so that a timeout can
+//! report how far the test got.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// Much is there at once, so the first pauses are short; each is a quarter longer than the one before.
+/// The first pause between attempts. It is short because many conditions hold almost at once, and each later pause is
+/// 25 % longer.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
-/// Where it matters when something happens.
+/// The polling interval for waits in which timing matters.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many times longer than on any real machine everything may take: `BERTH_PATIENCE`, for emulated ones.
+/// Returns the factor by which all deadlines are multiplied: `BERTH_PATIENCE`, or 1 by default. It is meant for slow,
+/// emulated machines.
 #[must_use]
 pub fn patience() -> u32 {
     std::env::var("BERTH_PATIENCE").ok().and_then(|times| times.parse().ok()).unwrap_or(1)
 }
 
-/// Repeats `condition` until it holds.
+/// Polls `condition` until it succeeds, and returns its value.
 ///
 /// # Errors
-/// When it does not hold by the deadline: the last thing that was missing.
+/// Returns the condition's last error if it has not succeeded by the deadline.
 pub async fn try_until<T>(deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     repeat(deadline, LONGEST_PAUSE, condition).await
 }
@@ -38,7 +40,7 @@ async fn repeat<T>(
     let mut pause = FIRST_PAUSE;
     let mut missing = anyhow::anyhow!("the first attempt did not even end");
     loop {
-        // One attempt may hang, as calls to a partitioned controller do: it must not outlive the deadline.
+        // Apply the deadline to each attempt too, because an attempt may hang, as calls to a partitioned controller do.
         match timeout(end.saturating_duration_since(Instant::now()), condition()).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => missing = error,
@@ -47,32 +49,32 @@ async fn repeat<T>(
         if Instant::now() >= end {
             return Err(missing).with_context(|| format!("not within {deadline:?}"));
         }
-        // From the end of an attempt: a dear one must not keep the machine from what it waits for.
+        // Pause after each attempt ends, so that an expensive condition does not starve the work that it waits for.
         tokio::time::sleep(pause).await;
         pause = longest_pause.min(pause + pause / 4);
     }
 }
 
-/// As [`try_until`]; a deadline missed fails the test with the claim and with what was missing.
+/// Like [`try_until`], but fails the test on a timeout.
 ///
 /// # Panics
-/// When the condition does not hold by the deadline.
+/// If the condition does not hold by the deadline. The message contains `claim` and the condition's last error.
 pub async fn until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> T {
     try_until(deadline, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
 }
 
-/// The same for who measures how long it takes: it is seen within a tenth of a second.
+/// Like [`until`], but pauses for at most 100 ms between attempts, for callers that measure how long the wait takes.
 ///
 /// # Panics
-/// When the condition does not hold by the deadline.
+/// If the condition does not hold by the deadline.
 pub async fn just_until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> T {
     repeat(deadline, POLL_INTERVAL, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
 }
 
-/// Lets `period` pass, in which `invariant` has to hold at every look.
+/// Checks `invariant` every 100 ms for the whole of `period`.
 ///
 /// # Panics
-/// At the first look at which it does not hold.
+/// As soon as a check fails.
 pub async fn throughout(claim: &str, period: Duration, mut invariant: impl AsyncFnMut() -> Result<()>) {
     let end = Instant::now() + period;
     let mut ticks = interval(POLL_INTERVAL);

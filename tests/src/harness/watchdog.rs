@@ -1,4 +1,4 @@
-//! Ends a test run that hangs. The test framework has no deadline of its own, and a run that never ends tells nothing.
+//! Aborts a test run that hangs. Rust's test framework has no timeout, and a run that never ends reports nothing.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::log_scan;
 use super::wait::patience;
 
-/// Several times what the longest test takes on two busy cores.
+/// The default time limit of a test, several times the duration of the longest test on two busy cores.
 pub const LIMIT: Duration = Duration::from_secs(480);
 
-/// Watches over one test from its making to its dropping: whatever the test waits for, a call, a container engine or a
-/// process that does not end.
+/// A guard that limits the duration of a test from the guard's creation until it is dropped, whether the test hangs in
+/// a call, in Docker or on a process.
 #[derive(Debug)]
 pub struct Watchdog {
     _alive: Sender<()>,
@@ -21,7 +21,8 @@ pub struct Watchdog {
 // === impl Watchdog ===
 
 impl Watchdog {
-    /// Begins to watch. When the test takes longer than `limit`, the end of each log below `dir` is printed, and the process ends.
+    /// Starts the watchdog. If the test takes longer than `limit`, it prints the end of each log below `dir` and aborts
+    /// the process.
     #[must_use]
     pub fn over(dir: PathBuf, limit: Duration) -> Self {
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
@@ -37,7 +38,8 @@ impl Watchdog {
 }
 
 fn end(test: &str, dir: &std::path::Path, limit: Duration) -> ! {
-    // Not `eprintln!`: this thread inherits the test's output capture, which the abort would discard.
+    // Write to stderr directly. `eprintln!` would go to the test's output capture, which this thread inherits and the
+    // abort would discard.
     let mut stderr = std::io::stderr();
     let _ = writeln!(stderr, "{test} hangs: it was given {limit:?}");
     for member in std::fs::read_dir(dir).into_iter().flatten().flatten() {

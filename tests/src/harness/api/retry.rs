@@ -1,6 +1,6 @@
-//! Retries a request that a controller rejected because it had no leader, as AWS's SDKs retry a 503.
+//! Retries requests that a controller rejected because it had no leader, as the AWS SDKs retry a 503.
 //!
-//! Such a request had no effect. A request whose outcome is unknown is not retried.
+//! A request that was rejected this way had no effect. A request whose outcome is unknown is not retried.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,11 +13,11 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Several elections, and less than the deadline of a call.
+/// How long a request is retried: long enough for several leader elections, but less than the deadline of a call.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// A gRPC channel that retries requests which were rejected because there was no leader.
 #[derive(Clone, Debug)]
 pub struct Retrying(pub(super) Channel);
 
@@ -38,7 +38,8 @@ impl Service<Request<Body>> for Retrying {
 }
 
 async fn send_with_retries(mut channel: Channel, request: Request<Body>) -> Result<Response<Body>, StdError> {
-    // The only operation of these clients whose request is a stream.
+    // `OpenConduit` is the only operation of these clients with a streaming request, which cannot be buffered for a
+    // retry.
     if request.uri().path().ends_with("/OpenConduit") {
         return send(&mut channel, request).await;
     }

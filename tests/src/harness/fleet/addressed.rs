@@ -1,4 +1,5 @@
-//! Tasks with addresses of their own: what a test starts, and what it does and sees inside of their networks.
+//! Support for testing `awsvpc` tasks: starting them, and running commands on their hosts and in their network
+//! namespaces.
 
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1 as ecs;
@@ -11,11 +12,8 @@ use crate::harness::command::output;
 // === impl Fleet ===
 
 impl Fleet {
-    /// Registers a family of tasks with an address each: the test application at port 8080, and a second one at 8081
-    /// that the first knows as `NEIGHBOUR`.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers an `awsvpc` task definition with two containers of the test application, on ports 8080 and 8081. The
+    /// first has the second's URL in the variable `NEIGHBOUR`.
     pub async fn register_addressed(&self, family: &str, environment: &[(&str, &str)]) -> Result<()> {
         let neighbour = [("NEIGHBOUR", "http://127.0.0.1:8081")];
         let first = container("1", &[environment, &neighbour].concat());
@@ -32,10 +30,7 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// Registers a family whose tasks may inject faults into their network: the test application at port 8080.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a task definition with fault injection enabled, which runs the test application on port 8080.
     pub async fn register_faulty(&self, family: &str, mode: ecs::NetworkMode) -> Result<()> {
         let mut container = container("1", &[]);
         container.port_mappings.clear();
@@ -50,10 +45,7 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// Registers a family for Fargate: the test application at port 8080.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a Fargate task definition that runs the test application on port 8080.
     pub async fn register_fargate(&self, family: &str) -> Result<()> {
         let mut container = container("1", &[]);
         container.port_mappings.clear();
@@ -70,10 +62,10 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// Starts a task with an address on the instance of an agent; returns its ARN.
+    /// Starts an `awsvpc` task with these security groups on an agent's instance, and returns its ARN.
     ///
     /// # Errors
-    /// When the call fails or the task does not fit there.
+    /// If the call fails or the task cannot be placed on that instance.
     pub async fn start_addressed(&self, family: &str, agent: usize, groups: &[&str]) -> Result<String> {
         let network = ecs::AwsVpcConfiguration {
             subnets: vec!["subnet-1".to_owned()],
@@ -91,10 +83,7 @@ impl Fleet {
         Ok(task.task_arn().to_owned())
     }
 
-    /// A task that runs, and its address.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Returns an `awsvpc` task and its private IPv4 address, or an error if the task is not RUNNING.
     pub async fn addressed(&self, arn: &str) -> Result<(ecs::Task, String)> {
         let task = self.api().describe_tasks(vec![arn.to_owned()]).await?.remove(0);
         let reasons: Vec<&str> = task.containers.iter().map(ecs::Container::reason).collect();
@@ -109,36 +98,32 @@ impl Fleet {
         Ok((task, address))
     }
 
-    /// The address of a member's host.
+    /// Returns the IP address of a member's host.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     #[must_use]
     pub fn address(&self, member: Member) -> String {
         let host = self.seat(member).host.expect("the fleet is on hosts");
         self.hosts.as_ref().expect("the fleet is on hosts").address(host).to_string()
     }
 
-    /// Runs a program on the host of a member; what it printed.
-    ///
-    /// # Errors
-    /// When it fails, or the fleet is not on hosts.
+    /// Runs a command on a member's host, and returns its stdout. If the fleet runs on loopback, the command runs on
+    /// the test machine itself.
     pub fn on_host(&self, member: Member, line: &[&str]) -> Result<String> {
         output(self.place(member)?.command().args(line))
     }
 
-    /// Starts a program on the host of a member.
-    ///
-    /// # Errors
-    /// When it does not start, or the fleet is not on hosts.
+    /// Starts a command on a member's host without waiting for it. If the fleet runs on loopback, the command runs on
+    /// the test machine itself.
     pub fn spawn_on_host(&self, member: Member, line: &[&str]) -> Result<std::process::Child> {
         Ok(self.place(member)?.command().args(line).spawn()?)
     }
 
-    /// Runs a program of the host in the network of one of its tasks; what it printed.
+    /// Runs one of the host's binaries in a task's network namespace, and returns its stdout.
     ///
     /// # Errors
-    /// When it fails, or the task has no network of its own.
+    /// If the command fails, or the task has no pause container that holds its network namespace.
     pub fn in_task(&self, task: &ecs::Task, line: &[&str]) -> Result<String> {
         let agent = self.agent_of(task)?;
         let label = format!("label=berth.pause={}", id_of(task.task_arn()));

@@ -1,4 +1,4 @@
-//! Services behind a load balancer, and the proxies that bring them requests.
+//! Support for testing services behind a load balancer, and for starting the proxies that route to them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,34 +16,26 @@ use crate::harness::client::{ask, here};
 use crate::harness::daemon::{Daemon, Place};
 use crate::harness::wait::try_until;
 
-/// Containers have to start, and their health to be seen.
+/// How long a load-balanced service may take to start its containers and pass its health checks.
 const OPENS_WITHIN: Duration = Duration::from_secs(120);
 
 // === impl Fleet ===
 
 impl Fleet {
-    /// Starts a proxy on this machine, and waits until it runs.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Starts a proxy on the test machine, and waits until it is ready.
     pub async fn start_proxy(&self, name: &str) -> Result<Daemon> {
         let program = binary::path("berth-proxy")?;
         self.run_proxy(name, &Place::Here, (program, Vec::new())).await
     }
 
-    /// Starts one on the host of an agent.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Starts a proxy on an agent's host, and waits until it is ready.
     pub async fn start_proxy_beside(&self, agent: usize) -> Result<Daemon> {
         let (program, place) = (binary::path("berth-proxy")?, self.place(Member::Agent(agent))?);
         self.run_proxy(&format!("proxy-{agent}"), &place, (program, Vec::new())).await
     }
 
-    /// The same under somebody who keeps its sockets, as systemd does, and restarts it on SIGHUP.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Starts a proxy under a supervisor that holds its sockets, as systemd does, and restarts it on SIGHUP. Waits
+    /// until it is ready.
     pub async fn start_kept_proxy(&self, name: &str) -> Result<Daemon> {
         let keeper = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/harness/keeper.py");
         let socket = self.scratch(&format!("{name}-keeper"));
@@ -77,18 +69,13 @@ impl Fleet {
         Ok(proxy)
     }
 
-    /// Makes a load balancer with one port that forwards to a target group of its own. Gives the port, and the ARN of the group.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Creates a load balancer with one HTTP listener that forwards to a new target group. Returns the listener's port
+    /// and the target group's ARN.
     pub async fn make_balancer(&self, name: &str) -> Result<(u16, String)> {
         self.make_balancer_for(name, "instance").await
     }
 
-    /// The same for targets of another type.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Like [`Self::make_balancer`], but the target group has the given target type.
     pub async fn make_balancer_for(&self, name: &str, target_type: &str) -> Result<(u16, String)> {
         let api = self.api();
         let group = self.make_group(name, target_type).await?;
@@ -111,10 +98,7 @@ impl Fleet {
         Ok((port, group))
     }
 
-    /// Makes a target group. Gives its ARN.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates a target group and returns its ARN.
     pub async fn make_group(&self, name: &str, target_type: &str) -> Result<String> {
         let request = elb::CreateTargetGroupRequest {
             name: Some(name.to_owned()),
@@ -131,10 +115,7 @@ impl Fleet {
         Ok(made.target_groups.first().context("made")?.target_group_arn().to_owned())
     }
 
-    /// The name that people have for a load balancer.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Returns the DNS name of a load balancer.
     pub async fn balancer_name(&self, name: &str) -> Result<String> {
         let request =
             elb::DescribeLoadBalancersRequest { names: vec![name.to_owned()], ..Default::default() };
@@ -142,10 +123,7 @@ impl Fleet {
         Ok(found.load_balancers.first().context("it is not there")?.dns_name().to_owned())
     }
 
-    /// The address that a load balancer has to itself.
-    ///
-    /// # Errors
-    /// When it has none.
+    /// Returns the virtual IP of a load balancer, or an error if it has none.
     pub async fn balancer_address(&self, name: &str) -> Result<Ipv4Addr> {
         let request =
             elb::DescribeLoadBalancersRequest { names: vec![name.to_owned()], ..Default::default() };
@@ -155,10 +133,7 @@ impl Fleet {
         Ok(address.context("it has none")?.ip_address().parse()?)
     }
 
-    /// Registers an address by hand.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a target with a target group directly, without an ECS service.
     pub async fn register_target(&self, group: &str, id: &str, port: u16) -> Result<()> {
         let target =
             elb::TargetDescription { id: Some(id.to_owned()), port: Some(port.into()), ..Default::default() };
@@ -168,10 +143,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Takes it out again.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Deregisters a target from a target group.
     pub async fn deregister_target(&self, group: &str, id: &str, port: u16) -> Result<()> {
         let target =
             elb::TargetDescription { id: Some(id.to_owned()), port: Some(port.into()), ..Default::default() };
@@ -181,18 +153,12 @@ impl Fleet {
         Ok(())
     }
 
-    /// Creates the service `family`, whose tasks get the requests of this target group.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates the service `family`, whose tasks are registered with this target group.
     pub async fn create_balanced(&self, family: &str, count: i32, group: &str) -> Result<()> {
         self.create_behind(family, count, &[group]).await
     }
 
-    /// The same with several of them.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates the service `family`, whose tasks are registered with all of these target groups.
     pub async fn create_behind(&self, family: &str, count: i32, groups: &[&str]) -> Result<()> {
         let behind = |group: &&str| ecs::LoadBalancer {
             target_group_arn: Some((*group).to_owned()),
@@ -211,11 +177,11 @@ impl Fleet {
         Ok(())
     }
 
-    /// Creates the service `family` behind a load balancer of that name, and waits until all of its tasks get requests and calls. Gives where it
-    /// answers, and where it is called.
+    /// Creates the service `family` behind a load balancer of the same name, and waits until all its tasks are healthy
+    /// HTTP and gRPC targets. Returns the HTTP address and the gRPC endpoint.
     ///
     /// # Errors
-    /// When a call fails, or nobody answers.
+    /// If an API call fails, or the service does not respond in time.
     pub async fn open(&self, family: &str, count: usize) -> Result<(SocketAddr, Calls)> {
         let (port, group) = self.make_balancer(family).await?;
         let at = here(port);
@@ -233,10 +199,7 @@ impl Fleet {
         Ok((at, calls))
     }
 
-    /// How the targets of a group are, by their states.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Returns the health state of each target in a target group, such as `healthy`.
     pub async fn target_states(&self, group: &str) -> Result<Vec<String>> {
         let request = elb::DescribeTargetHealthRequest {
             target_group_arn: Some(group.to_owned()),

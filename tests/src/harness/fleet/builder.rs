@@ -1,4 +1,4 @@
-//! What a test wants of its fleet, and bringing that up.
+//! Configures and starts the fleet of a test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,13 +19,14 @@ use crate::harness::{binary, command, control_groups, machines};
 
 const REGISTER_DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER_PORT: u16 = 7400;
-/// In a flag of a controller it stands for the first three numbers of the addresses that hosts have.
+/// A placeholder in controller flags, which is replaced by the first three octets of the hosts' addresses.
 pub const NETWORK: &str = "NETWORK";
 
-/// The attribute by which the harness knows an instance again.
+/// The name of the instance attribute that holds the agent's index, by which the harness matches container instances to
+/// agents.
 const SEAT: &str = "seat";
 
-/// See [`Fleet::builder`].
+/// A builder for a test fleet. See [`Fleet::builder`] for the defaults.
 #[derive(Debug)]
 pub struct Builder {
     controllers: usize,
@@ -70,136 +71,137 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// How many controllers are started.
+    /// Sets the number of controllers to start.
     #[must_use]
     pub fn controllers(mut self, count: usize) -> Self {
         self.controllers = count;
         self
     }
 
-    /// How many more there are, which the test starts when it wants: they join.
+    /// Sets the number of extra controllers, which join the Raft cluster when the test starts them.
     #[must_use]
     pub fn spare_controllers(mut self, count: usize) -> Self {
         self.spare_controllers = count;
         self
     }
 
-    /// How many agents there are.
+    /// Sets the number of agents to start.
     #[must_use]
     pub fn agents(mut self, count: usize) -> Self {
         self.agents = count;
         self
     }
 
-    /// How many more there are, which the test lets join when it wants: see [`Fleet::join`].
+    /// Sets the number of extra agents, which the test can start later with [`Fleet::join`].
     #[must_use]
     pub fn spare_agents(mut self, count: usize) -> Self {
         self.spare_agents = count;
         self
     }
 
-    /// The zones that the agents are in, in turn.
+    /// Sets the availability zones, which are assigned to the agents round-robin.
     #[must_use]
     pub fn zones(mut self, zones: &[&str]) -> Self {
         self.zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
         self
     }
 
-    /// Every process gets a host to itself, and every agent's host an engine.
+    /// Runs every process on a separate simulated host, with a Docker daemon on each agent's host.
     #[must_use]
     pub fn on_hosts(mut self) -> Self {
         self.on_hosts = true;
         self
     }
 
-    /// The same, and every host is in a network of its own: what they say to each other is routed.
+    /// Like [`Self::on_hosts`], but puts each host in a separate subnet, so that traffic between hosts is routed.
     #[must_use]
     pub fn on_hosts_apart(mut self) -> Self {
         (self.on_hosts, self.host_kind.apart) = (true, true);
         self
     }
 
-    /// Every process gets a host to itself, whose engine can keep containers from the kernel.
+    /// Like [`Self::on_hosts`], but each Docker daemon can also run containers in gVisor sandboxes.
     #[must_use]
     pub fn on_hosts_with_sandboxes(mut self) -> Self {
         (self.on_hosts, self.host_kind.sandboxes) = (true, true);
         self
     }
 
-    /// Every process gets a host to itself, whose engine can limit the disk of each container.
+    /// Like [`Self::on_hosts`], but each Docker daemon uses a file system with per-container disk quotas.
     #[must_use]
     pub fn on_hosts_with_quotas(mut self, quotas: Quotas) -> Self {
         (self.on_hosts, self.host_kind.quotas) = (true, Some(quotas));
         self
     }
 
-    /// Agents only pretend to run containers.
+    /// Makes the agents use the simulated container runtime instead of Docker.
     #[must_use]
     pub fn simulated(mut self) -> Self {
         self.simulated = true;
         self
     }
 
-    /// The controllers have the driver `local`. They must be on loopback.
+    /// Configures the `local` machine driver on the controllers, which must run on loopback.
     #[must_use]
     pub fn local_driver(mut self) -> Self {
         self.driver = Some(machines::Kind::Local);
         self
     }
 
-    /// The controllers have the driver `test`: see [`Fleet::test_driver`].
+    /// Configures the `test` machine driver on the controllers. See [`Fleet::test_driver`].
     #[must_use]
     pub fn test_driver(mut self) -> Self {
         self.driver = Some(machines::Kind::Test);
         self
     }
 
-    /// One more line of the driver's table: `timeouts.create = "2s"`.
+    /// Adds a line to the machine driver's TOML table, such as `timeouts.create = "2s"`.
     #[must_use]
     pub fn driver_setting(mut self, line: &str) -> Self {
         self.driver_settings.push(line.to_owned());
         self
     }
 
-    /// One more flag for every controller: `--task-healthy-after 1s`.
+    /// Adds a flag for every controller, such as `--task-healthy-after 1s`.
     #[must_use]
     pub fn controller_flag(mut self, flag: &str) -> Self {
         self.controller_flags.extend(flag.split_whitespace().map(str::to_owned));
         self
     }
 
-    /// One more flag for every agent.
+    /// Adds a flag for every agent.
     #[must_use]
     pub fn agent_flag(mut self, flag: &str) -> Self {
         self.agent_flags.extend(flag.split_whitespace().map(str::to_owned));
         self
     }
 
-    /// One more flag for every agent that is a spare.
+    /// Adds a flag for the spare agents only.
     #[must_use]
     pub fn spare_agent_flag(mut self, flag: &str) -> Self {
         self.spare_agent_flags.extend(flag.split_whitespace().map(str::to_owned));
         self
     }
 
-    /// How long it may be in use; beyond it the process is ended, because something hangs.
+    /// Sets how long the fleet may be in use before the watchdog assumes a hang and aborts the test process.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// The first controller and its keys are those in an archive, with folders `home` and `controller`.
+    /// Loads the identity files and the first controller's data from an archive with the directories `home` and
+    /// `controller`.
     #[must_use]
     pub fn stored_in(mut self, archive: &Path) -> Self {
         self.stored = Some(archive.to_owned());
         self
     }
 
-    /// Starts it all, and waits until every agent is registered and connected.
+    /// Starts the fleet, and waits until every agent is registered and connected.
     ///
     /// # Panics
-    /// When something does not come up; the logs of what did are printed.
+    /// If a process does not start. The fleet's logs are printed.
     pub async fn start(mut self) -> Fleet {
         let turn = turn().await;
         let mut fleet = self.prepare(turn).await.expect("prepare the fleet");
@@ -213,7 +215,7 @@ impl Builder {
         fleet
     }
 
-    /// Everything but the processes.
+    /// Sets up the fleet's slot, hosts, identity files and command lines, without starting any controller or agent.
     async fn prepare(&mut self, turn: Turn) -> Result<Fleet> {
         let slot = Slot::take_for(self.limit)?;
         let dir = slot.dir().to_owned();
@@ -247,7 +249,7 @@ impl Builder {
             fleet.controllers.push(self.controller_seat(number, &addresses, &fleet.dir)?);
         }
         for number in 0..self.agents_in_all() {
-            // Of spares, agents have to hear.
+            // Agents are not configured with the spare controllers' addresses. They have to learn those at run time.
             let agent = self.agent(number, &addresses[..self.controllers], &fleet)?;
             fleet.agents.push(agent);
         }
@@ -262,7 +264,7 @@ impl Builder {
         self.agents + self.spare_agents
     }
 
-    /// One entry for each host: whether it needs an engine. Controllers come first.
+    /// Returns whether each host needs a Docker daemon, with the controllers' hosts first.
     fn engines(&self) -> Vec<bool> {
         let controllers = std::iter::repeat_n(false, self.controllers_in_all());
         controllers.chain(std::iter::repeat_n(!self.simulated, self.agents_in_all())).collect()
@@ -330,14 +332,15 @@ impl Builder {
             "--ops-listen".to_owned(),
             "127.0.0.1:0".to_owned(),
         ];
-        // The same on every machine, whatever it has: tests count on what fits.
+        // Register a fixed capacity, whatever the machine has, because tests depend on how many tasks fit.
         arguments.extend(["--cpu-units", "4096", "--memory-mib", "4096"].map(str::to_owned));
-        // The test images come from no registry, and a host without a way out would wait for one.
+        // Prefer cached images: the test images are in no registry, and a host without internet access would hang on
+        // the pull.
         let pulls = "--image-pull-behavior";
         if !self.agent_flags.iter().any(|flag| flag == pulls) {
             arguments.extend([pulls, "prefer-cached"].map(str::to_owned));
         }
-        // How full this machine is says nothing about Berth.
+        // Disable the disk pressure check, so that tests do not depend on how full this machine's disk is.
         arguments.extend(["--disk-pressure-percent", "100"].map(str::to_owned));
         if self.simulated {
             arguments.extend(["--runtime", "sim"].map(str::to_owned));
@@ -347,7 +350,7 @@ impl Builder {
             arguments.extend(["--docker-cgroup-parent".to_owned(), above]);
         }
         if !self.on_hosts {
-            // The network of this machine is not a test's to change.
+            // Disable task networking on loopback, because a test must not change the test machine's own network.
             arguments.extend(["--task-network", "false"].map(str::to_owned));
         }
         arguments.extend(self.agent_flags.iter().cloned());
@@ -360,7 +363,7 @@ impl Builder {
     }
 }
 
-/// The files that make a cluster, and the administrator's among them.
+/// Runs `berth init` to create the installation's identity files, and returns the administrator's identity.
 fn init(dir: &Path, controllers: &[String]) -> Result<AdminIdentity> {
     let identity = new_dir(dir, "identity")?;
     let mut init = Command::new(binary::path("berth")?);
@@ -372,10 +375,10 @@ fn init(dir: &Path, controllers: &[String]) -> Result<AdminIdentity> {
     AdminIdentity::load(&identity.join("admin.json")).context("read what `berth init` wrote")
 }
 
-/// Takes one folder out of an archive.
+/// Extracts the contents of one top-level directory of a `.tar.gz` archive into `to`.
 ///
 /// # Errors
-/// When the archive does not have it.
+/// If the archive does not contain that directory.
 pub fn unpack(archive: &Path, folder: &str, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     let mut tar = Command::new("tar");
@@ -391,7 +394,7 @@ async fn bring_up(fleet: &mut Fleet, controllers: usize, agents: usize) -> Resul
         fleet.try_start(Member::Agent(number)).await?;
     }
     know_instances(fleet, agents).await?;
-    // Before that, the loss of one may be one too many.
+    // Wait until all controllers are voters. Before that, losing one controller could lose the quorum.
     try_until(REGISTER_DEADLINE, async || {
         let voters = fleet.api().controllers().await?.iter().filter(|one| one.voter).count();
         ensure!(voters == controllers, "{voters} of {controllers} controllers vote");
@@ -401,10 +404,10 @@ async fn bring_up(fleet: &mut Fleet, controllers: usize, agents: usize) -> Resul
 }
 
 impl Fleet {
-    /// Starts an agent that was a spare, and waits until its instance is registered.
+    /// Starts a spare agent, and waits until its container instance is registered.
     ///
     /// # Panics
-    /// When it does not come up, or another spare before it has not joined.
+    /// If the agent does not start, or a spare agent with a lower index has not joined.
     pub async fn join(&mut self, agent: usize) {
         self.start(Member::Agent(agent)).await;
         if let Err(error) = know_instances(self, agent + 1).await {
@@ -413,7 +416,7 @@ impl Fleet {
     }
 }
 
-/// Waits until so many agents are registered, and keeps the ids of their instances.
+/// Waits until the first `agents` agents are registered, and stores the ids of their container instances.
 async fn know_instances(fleet: &mut Fleet, agents: usize) -> Result<()> {
     let instance_ids = try_until(REGISTER_DEADLINE, async || registered(fleet, agents).await).await?;
     fleet.slot.remember_instances(&instance_ids)?;
@@ -423,7 +426,8 @@ async fn know_instances(fleet: &mut Fleet, agents: usize) -> Result<()> {
     Ok(())
 }
 
-/// The instances of the first agents, in the agents' order.
+/// Returns the container instance ids of the first `agents` agents, in order. Returns an error unless all of them are
+/// connected.
 async fn registered(fleet: &Fleet, agents: usize) -> Result<Vec<String>> {
     let instances = fleet.api().instances().await?;
     let of_seat = |seat: usize| {

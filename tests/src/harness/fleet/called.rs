@@ -1,4 +1,4 @@
-//! Services that are called over gRPC, through a load balancer with a certificate.
+//! Support for testing gRPC services behind a load balancer's HTTPS listener.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -12,27 +12,24 @@ use super::Fleet;
 use crate::harness::client::here;
 use crate::harness::command::output;
 
-/// For which host the certificate is.
+/// The host name in the gRPC listener's certificate.
 pub const HOST: &str = "calls.example";
 
-/// Where calls go to.
+/// A load balancer's HTTPS listener for gRPC calls.
 #[derive(Clone, Debug)]
 pub struct Calls {
-    /// Where they are taken.
+    /// The listener's address.
     pub at: SocketAddr,
-    /// Who issued the certificate.
+    /// The certificate of the CA that issued the listener's certificate.
     pub ca_pem: String,
-    /// The ARN of the target group behind it.
+    /// The ARN of the target group that the listener forwards to.
     pub group: String,
 }
 
 // === impl Fleet ===
 
 impl Fleet {
-    /// Gives a load balancer a port that takes calls, for a target group of its own.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Adds an HTTPS listener to a load balancer, which forwards to a new gRPC target group.
     pub async fn take_calls(&self, balancer: &str) -> Result<Calls> {
         let api = self.api();
         let authority = Authority::generate("people")?;
@@ -79,10 +76,7 @@ impl Fleet {
         Ok(Calls { at: here(port), ca_pem: authority.certificate_pem, group })
     }
 
-    /// Base64, as AWS encodes binary fields.
-    ///
-    /// # Errors
-    /// When `base64` fails.
+    /// Encodes `text` as Base64, as AWS encodes binary fields. Runs the `base64` binary.
     pub fn encoded(&self, text: &str) -> Result<String> {
         let file = self.scratch("encoded");
         std::fs::write(&file, text)?;

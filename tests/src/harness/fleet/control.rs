@@ -1,4 +1,5 @@
-//! What a test does to the processes, the cables and the power of a fleet.
+//! Fault injection and process control for a fleet: starting and killing processes, partitioning hosts and cutting
+//! their power.
 
 use std::time::Duration;
 
@@ -13,20 +14,20 @@ const LEADER_DEADLINE: Duration = Duration::from_secs(60);
 // === impl Fleet ===
 
 impl Fleet {
-    /// Starts a member that is down, and waits until it serves. Its data are what they were.
+    /// Starts a stopped member with its existing data, and waits until it is ready.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// If the member does not become ready.
     pub async fn start(&mut self, member: Member) {
         if let Err(error) = self.try_start(member).await {
             panic!("{member:?} does not start: {error:#}");
         }
     }
 
-    /// The same, with more flags this time.
+    /// Like [`Self::start`], with extra flags for this run only.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// If the member does not become ready.
     pub async fn start_with(&mut self, member: Member, flags: &[&str]) {
         if let Err(error) = self.try_start_with(member, flags).await {
             panic!("{member:?} does not start: {error:#}");
@@ -44,39 +45,38 @@ impl Fleet {
         daemon.ready().await.map(drop)
     }
 
-    /// The disk of a member that is down is lost.
+    /// Simulates the loss of a stopped member's disk by deleting its data directory.
     ///
     /// # Panics
-    /// When its data cannot be removed.
+    /// If the directory cannot be removed.
     pub fn lose_disk(&self, member: Member) {
         std::fs::remove_dir_all(self.data_dir(member)).expect("remove the data of a member");
     }
 
-    /// Whether the process of a member that was started is still there.
+    /// Returns whether a member's process is alive.
     #[must_use]
     pub fn is_running(&self, member: Member) -> bool {
         self.seat(member).daemon.is_running()
     }
 
-    /// The process of a member.
     pub fn daemon_mut(&mut self, member: Member) -> &mut crate::harness::daemon::Daemon {
         &mut self.seat_mut(member).daemon
     }
 
-    /// `kill -9`.
+    /// Kills a member's process with SIGKILL.
     pub fn kill(&mut self, member: Member) {
         self.seat_mut(member).daemon.kill();
     }
 
-    /// Sends a signal, such as `STOP` or `CONT`.
+    /// Sends a signal, such as `STOP` or `CONT`, to a member's process.
     pub fn signal(&mut self, member: Member, name: &str) {
         self.seat_mut(member).daemon.signal(name);
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM to a member's process, and waits for it to exit.
     ///
     /// # Panics
-    /// When it does not end well.
+    /// If the process does not exit with 0 in time.
     pub async fn stop(&mut self, member: Member) {
         match self.seat_mut(member).daemon.terminate(TERMINATE_DEADLINE).await {
             Ok(status) => assert!(status.success(), "{member:?} ended with {status}"),
@@ -84,40 +84,40 @@ impl Fleet {
         }
     }
 
-    /// Packets from and to the member's host vanish. Needs a fleet on hosts.
+    /// Partitions a member's host: all packets to and from it are dropped.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     pub fn cut_off(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.cut_off(host).expect("cut a host off");
         self.seat_mut(member).cut_off = true;
     }
 
-    /// Undoes [`Self::cut_off`].
+    /// Ends the network partition that [`Self::cut_off`] created.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     pub fn heal(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.heal(host).expect("heal a host");
         self.seat_mut(member).cut_off = false;
     }
 
-    /// A power cut on the member's host: it, its engine and all containers end at once.
+    /// Simulates a power cut on a member's host: the member, Docker and all containers are killed at once.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     pub fn power_off(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.power_off(host);
         self.seat_mut(member).daemon.kill();
     }
 
-    /// The power is back: the host boots, then the member starts.
+    /// Boots a member's host after [`Self::power_off`], and then starts the member.
     ///
     /// # Panics
-    /// When they do not come up.
+    /// If the host or the member does not start.
     pub async fn power_on(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
         hosts.power_on(host).await.expect("boot a host");
@@ -125,42 +125,39 @@ impl Fleet {
         self.start(member).await;
     }
 
-    /// Kills the engine of the agent's host; its containers run on.
+    /// Kills the Docker daemon on an agent's host. Its containers keep running.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     pub fn kill_engine(&mut self, agent: usize) {
         let (hosts, host) = self.host(Member::Agent(agent));
         hosts.kill_engine(host).expect("kill an engine");
     }
 
-    /// Sends a signal to the engine of the agent's host.
+    /// Sends a signal to the Docker daemon on an agent's host.
     ///
     /// # Panics
-    /// On loopback.
+    /// If the fleet runs on loopback.
     pub fn signal_engine(&mut self, agent: usize, name: &str) {
         let (hosts, host) = self.host(Member::Agent(agent));
         hosts.signal_engine(host, name).expect("signal an engine");
     }
 
-    /// Starts it again, and waits until it answers.
+    /// Restarts the killed Docker daemon on an agent's host, and waits until it responds.
     ///
     /// # Panics
-    /// When it does not.
+    /// If Docker does not respond in time.
     pub async fn restart_engine(&mut self, agent: usize) {
         let (hosts, host) = self.host(Member::Agent(agent));
         hosts.restart_engine(host).await.expect("start an engine again");
     }
 
-    /// The controller that leads, in the eyes of those that can be reached.
+    /// Waits until a reachable controller is the leader, and returns its index.
     pub async fn leader(&self) -> usize {
         until("one controller leads", LEADER_DEADLINE, async || self.find_leader().await).await
     }
 
-    /// The same, now.
-    ///
-    /// # Errors
-    /// When nobody leads.
+    /// Returns the index of the current leader without waiting, or an error if there is no reachable leader.
     pub async fn find_leader(&self) -> Result<usize> {
         let controllers = self.api().controllers().await?;
         let leaders: Vec<_> = controllers.iter().filter(|controller| controller.leader).collect();

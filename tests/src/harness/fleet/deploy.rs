@@ -1,24 +1,24 @@
-//! What a test deploys: task definitions with the test application, services and one-off tasks of them.
+//! Support for deploying the test application: task definitions, services and one-off tasks.
 
 use anyhow::{Context as _, Result};
 use berth_proto::ecs::v1 as ecs;
 
 use super::Fleet;
 
-/// The name of the only container.
+/// The name of the test application's container.
 pub(super) const CONTAINER: &str = "app";
 pub(super) const CONTAINER_PORT: i32 = 8080;
 
-/// What holds up a deployment.
+/// The target of a lifecycle hook that gates a deployment.
 #[derive(Clone, Copy, Debug)]
 pub enum HookTarget<'a> {
-    /// A task of a task definition has to end well, or a URL has to agree.
+    /// A task definition whose task must succeed, or a URL that must approve the deployment.
     Arn(&'a str),
-    /// Somebody has to say that it may go on.
+    /// A pause, which lasts until a user continues the deployment.
     Pause,
 }
 
-/// A service to create.
+/// The settings of a service for a test to create.
 #[derive(Clone, Debug)]
 pub struct ServiceSpec {
     name: String,
@@ -34,7 +34,7 @@ pub struct ServiceSpec {
 // === impl ServiceSpec ===
 
 impl ServiceSpec {
-    /// A service that is named as its task definition's family.
+    /// Describes a service of `count` tasks, named after its task definition family.
     #[must_use]
     pub fn new(family: &str, count: i32) -> Self {
         Self {
@@ -49,21 +49,21 @@ impl ServiceSpec {
         }
     }
 
-    /// The percentages of a rolling deployment; 100 and 200 unless told otherwise.
+    /// Sets the minimum healthy and maximum percentages of a rolling deployment. The defaults are 100 and 200.
     #[must_use]
     pub fn percent(mut self, minimum_healthy: i32, maximum: i32) -> Self {
         (self.minimum_healthy_percent, self.maximum_percent) = (minimum_healthy, maximum);
         self
     }
 
-    /// With a circuit breaker that goes back to the last revision that worked.
+    /// Enables the deployment circuit breaker, with rollback to the last working revision.
     #[must_use]
     pub fn roll_back(mut self) -> Self {
         self.roll_back = true;
         self
     }
 
-    /// This hook gates every deployment before it starts anything.
+    /// Adds a lifecycle hook that gates every deployment before it starts any task.
     #[must_use]
     pub fn gate_with(mut self, target: HookTarget<'_>) -> Self {
         let (target_type, target) = match target {
@@ -109,17 +109,11 @@ impl ServiceSpec {
 
 impl Fleet {
     /// Registers a revision of `family` that runs `berth-app:<image_tag>` with this environment.
-    ///
-    /// # Errors
-    /// When the call fails.
     pub async fn register(&self, family: &str, image_tag: &str, environment: &[(&str, &str)]) -> Result<()> {
         self.register_container(family, container(image_tag, environment)).await
     }
 
-    /// The same with a health check: the task counts once its container is healthy.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Like [`Self::register`], with a container health check. A task counts as healthy only once the check passes.
     pub async fn register_checked(
         &self,
         family: &str,
@@ -138,10 +132,7 @@ impl Fleet {
         self.register_container(family, container).await
     }
 
-    /// The same for a task with a role.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a revision of `family` that runs the test application with this task role.
     pub async fn register_with_role(&self, family: &str, role: &str) -> Result<()> {
         let request = ecs::RegisterTaskDefinitionRequest {
             family: Some(family.to_owned()),
@@ -153,28 +144,20 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// The same with so many CPU units: an instance has 4096 of them.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a revision of `family` that runs the test application with `cpu_units` CPU units. Each test instance
+    /// has 4096.
     pub async fn register_sized(&self, family: &str, cpu_units: i32) -> Result<()> {
         let container = ecs::ContainerDefinition { cpu: Some(cpu_units), ..container("1", &[]) };
         self.register_container(family, container).await
     }
 
-    /// The same with any image and no environment.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a revision of `family` that runs an arbitrary image, with no environment variables.
     pub async fn register_image(&self, family: &str, image: &str) -> Result<()> {
         let image = Some(image.to_owned());
         self.register_container(family, ecs::ContainerDefinition { image, ..container("", &[]) }).await
     }
 
-    /// The same with a log that goes to this driver with these options.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a revision of `family` that runs the test application with this log driver and these log options.
     pub async fn register_logged(
         &self,
         family: &str,
@@ -193,11 +176,8 @@ impl Fleet {
         self.register_container(family, container).await
     }
 
-    /// Registers a family of two containers with ten ports in a row each: the test application listens at the first of the
-    /// one and at the last of the other.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a task definition with two containers, each of which maps a range of ten ports. The container `first`
+    /// listens on the first port of its range, and `last` on the last port of its range.
     pub async fn register_ranges(&self, family: &str) -> Result<()> {
         let with_range = |name: &str, range: &str, port: &str| {
             let mut container = container("1", &[("PORT", port)]);
@@ -218,10 +198,8 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// The same with secrets among its options, which some role may read.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a revision of `family` with this log configuration, and an execution role for reading its secret
+    /// options.
     pub async fn register_with_secret_log(
         &self,
         family: &str,
@@ -250,18 +228,11 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// Creates a service.
-    ///
-    /// # Errors
-    /// When the call fails.
     pub async fn create_service(&self, spec: &ServiceSpec) -> Result<()> {
         self.api().services.create_service(spec.request()).await.context("CreateService").map(drop)
     }
 
-    /// Creates a DAEMON service of a family.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates a DAEMON service that is named after its task definition family.
     pub async fn create_daemon(&self, family: &str) -> Result<()> {
         let request = ecs::CreateServiceRequest {
             service_name: Some(family.to_owned()),
@@ -272,10 +243,7 @@ impl Fleet {
         self.api().services.create_service(request).await.context("CreateService").map(drop)
     }
 
-    /// Changes how many tasks a service is to have.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Sets the desired count of a service.
     pub async fn scale(&self, service: &str, count: i32) -> Result<()> {
         let request = ecs::UpdateServiceRequest {
             service: Some(service.to_owned()),
@@ -283,7 +251,7 @@ impl Fleet {
             ..Default::default()
         };
         match self.api().services.update_service(request.clone()).await {
-            // An election left the outcome unknown. Setting the same count twice is safe.
+            // A leader election left the outcome unknown. Retry, because setting the same count twice is safe.
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
                 self.api().services.update_service(request).await
             }
@@ -293,10 +261,7 @@ impl Fleet {
         .map(drop)
     }
 
-    /// Deploys the newest revision of the service's family.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Updates a service to the newest revision of the task definition family of the same name.
     pub async fn deploy_newest(&self, service: &str) -> Result<()> {
         let request = ecs::UpdateServiceRequest {
             service: Some(service.to_owned()),
@@ -306,10 +271,10 @@ impl Fleet {
         self.api().services.update_service(request).await.context("UpdateService").map(drop)
     }
 
-    /// Starts one task of a family on the instance of an agent; returns its ARN.
+    /// Starts one task of `family` on an agent's instance, and returns its ARN.
     ///
     /// # Errors
-    /// When the call fails or the task does not fit there.
+    /// If the call fails or the task cannot be placed on that instance.
     pub async fn start_task_on(&self, family: &str, agent: usize) -> Result<String> {
         let request = ecs::StartTaskRequest {
             task_definition: Some(family.to_owned()),
@@ -321,10 +286,7 @@ impl Fleet {
         Ok(task.task_arn().to_owned())
     }
 
-    /// Changes the status of an agent's instance.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Sets the status of an agent's container instance, for example to DRAINING.
     pub async fn set_instance_status(
         &self,
         agent: usize,
@@ -340,7 +302,7 @@ impl Fleet {
     }
 }
 
-/// The test application, small enough that sixty of it fit anywhere.
+/// Returns a container definition for the test application. It is small enough that sixty fit on one test instance.
 pub(super) fn container(image_tag: &str, environment: &[(&str, &str)]) -> ecs::ContainerDefinition {
     let port = ecs::PortMapping {
         container_port: Some(CONTAINER_PORT),

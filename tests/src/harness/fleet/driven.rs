@@ -1,4 +1,4 @@
-//! Fleets whose controllers have a machine driver.
+//! Support for testing fleets whose controllers have a machine driver.
 
 use anyhow::{Result, ensure};
 use berth_proto::capacity::v1::DescribeMachineDriversRequest;
@@ -9,13 +9,13 @@ use crate::harness::machines::{self, LocalMachine, TestDriver};
 // === impl Fleet ===
 
 impl Fleet {
-    /// The driver of a fleet that was built with [`Builder::test_driver`](super::Builder::test_driver).
+    /// Returns the test driver of a fleet that was built with [`Builder::test_driver`](super::Builder::test_driver).
     #[must_use]
     pub fn test_driver(&self) -> TestDriver {
         TestDriver::of(&self.dir)
     }
 
-    /// The machines of a fleet that was built with [`Builder::local_driver`](super::Builder::local_driver).
+    /// Returns the machines of a fleet that was built with [`Builder::local_driver`](super::Builder::local_driver).
     #[must_use]
     pub fn local_machines(&self) -> Vec<LocalMachine> {
         machines::local_machines(&self.dir)
@@ -24,12 +24,13 @@ impl Fleet {
     /// Kills all processes of a machine of the `local` driver.
     ///
     /// # Panics
-    /// When it has never started.
+    /// If the machine has never started.
     pub fn power_off_machine(&self, token: &str) {
         machines::power_off(&self.dir, token).expect("the machine has started");
     }
 
-    /// Groups can be created only after the leader has recorded the driver's shapes.
+    /// Checks that the leader has recorded the driver's machine shapes. Auto Scaling groups can be created only after
+    /// that.
     pub(super) async fn knows_its_driver(&self) -> Result<()> {
         let described =
             self.api().capacity.describe_machine_drivers(DescribeMachineDriversRequest {}).await?;

@@ -1,4 +1,4 @@
-//! Hosts that join with a token, and the restarts that a key rotation needs.
+//! Support for testing hosts that join with a token, and for the restarts that a key rotation needs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,19 +16,14 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 // === impl Fleet ===
 
 impl Fleet {
-    /// Creates a join token and returns the arguments of the printed command.
-    ///
-    /// # Errors
-    /// When it is rejected.
+    /// Creates a join token, and returns the arguments of the `berth join` command that the CLI prints for it.
     pub async fn join_token(&self, flags: &[&str]) -> Result<Vec<String>> {
         let line = self.berth(&[&["join-token", "create"], flags].concat()).await?;
         Ok(line.split_whitespace().skip(1).map(str::to_owned).collect())
     }
 
-    /// Runs a printed `berth join` command for the host `name`, whose files are in `scratch(name)`.
-    ///
-    /// # Errors
-    /// When it fails.
+    /// Runs a `berth join` command from [`Self::join_token`] for the host `name`, whose files are written to
+    /// `scratch(name)`.
     pub async fn join_host(&self, command: &[String], name: &str, flags: &[&str]) -> Result<String> {
         let dir = self.scratch(name).display().to_string();
         let own = ["--host-name", name, "--config-dir", &dir, "--state-dir", &dir, "--output", "name"];
@@ -36,10 +31,7 @@ impl Fleet {
         Ok(self.berth(&[&command, &own[..], flags].concat()).await?.trim().to_owned())
     }
 
-    /// Gives an agent its own credential and restarts it. Its host is named `host-N`.
-    ///
-    /// # Errors
-    /// When the join fails.
+    /// Replaces an agent's shared key with a per-host credential, and restarts the agent. Its host is named `host-N`.
     pub async fn move_to_own_credential(&mut self, agent: usize) -> Result<()> {
         let name = format!("host-{agent}");
         self.join_host(&self.join_token(&[]).await?, &name, &["--start", "none"]).await?;
@@ -50,10 +42,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts the first spare agent, in a fleet without others, as the host `name` that has joined `cluster`.
-    ///
-    /// # Errors
-    /// When it does not register.
+    /// Starts agent 0 with the credential of the joined host `name`, and waits until it registers in `cluster`. The
+    /// fleet must have only spare agents.
     pub async fn start_joined_agent(&mut self, name: &str, cluster: &str) -> Result<()> {
         let identity = self.scratch(name).join("agent.json").display().to_string();
         self.daemon_mut(Member::Agent(0)).set_flag("--identity", &identity);
@@ -67,10 +57,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts the proxy of a host that has joined, beside an agent or on this machine.
-    ///
-    /// # Errors
-    /// When it does not start.
+    /// Starts the proxy of the joined host `name`, on the host of the agent `beside` or, with `None`, on the test
+    /// machine.
     pub async fn start_joined_proxy(&self, name: &str, beside: Option<usize>) -> Result<Daemon> {
         let dir = self.scratch(name);
         let path = |path: PathBuf| path.display().to_string();
@@ -88,10 +76,11 @@ impl Fleet {
         Ok(proxy)
     }
 
-    /// Restarts the controllers one at a time, so that they read `controller.json` again. The API then uses `admin.json` as it is now.
+    /// Restarts the controllers one at a time, so that they reload `controller.json`. Also reloads `admin.json` for the
+    /// fleet's API clients.
     ///
     /// # Panics
-    /// When one does not come back.
+    /// If a controller does not restart and catch up.
     pub async fn restart_controllers(&mut self) {
         self.identity = AdminIdentity::load(&self.dir.join("identity/admin.json")).expect("the CLI wrote it");
         for seat in &mut self.controllers {

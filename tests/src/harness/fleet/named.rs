@@ -1,4 +1,5 @@
-//! Services that others reach by name, and clients that ask for them from inside of a task.
+//! Support for testing Service Connect: services that are reached by name, and a test client that resolves names from
+//! inside a task.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -10,33 +11,33 @@ use super::deploy::{CONTAINER_PORT, container};
 use super::{Fleet, Member};
 use crate::harness::command::output;
 
-/// Built by [`Fleet::build_client`] and copied to there.
+/// The path inside a container to which the test client from [`Fleet::build_client`] is copied.
 const CLIENT: &str = "/ask";
 
-/// What a client saw.
+/// The statistics that the in-container test client prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// How often it asked.
+    /// The number of attempts, each of which starts with a DNS lookup.
     pub times: u64,
-    /// How often that failed.
+    /// The number of attempts whose DNS lookup or HTTP request failed.
     pub failures: u64,
-    /// The longest time that it waited for an address.
+    /// The duration of the slowest DNS lookup.
     pub longest_ms: u64,
-    /// How long everything took.
+    /// The duration of the whole run.
     pub total_us: u64,
 }
 
-/// A client that asks until it is told to finish.
+/// A test client in a container, which keeps sending requests until [`Asking::finish`] is called.
 #[derive(Debug)]
 pub struct Asking(Child);
 
 // === impl Asking ===
 
 impl Asking {
-    /// What it saw, and what it complained of.
+    /// Stops the client, and returns its statistics and its stderr.
     ///
     /// # Errors
-    /// When it was lost.
+    /// If the client exited without printing statistics.
     pub fn finish(mut self) -> Result<(Asked, String)> {
         drop(self.0.stdin.take());
         let output = self.0.wait_with_output()?;
@@ -46,10 +47,7 @@ impl Asking {
     }
 }
 
-/// What a client printed.
-///
-/// # Errors
-/// When it printed something else.
+/// Parses the statistics that the test client printed.
 pub fn asked(text: &str) -> Result<Asked> {
     let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
     let Ok(&[times, failures, longest_ms, total_us]) = numbers.as_deref() else {
@@ -58,7 +56,7 @@ pub fn asked(text: &str) -> Result<Asked> {
     Ok(Asked { times, failures, longest_ms, total_us })
 }
 
-/// `NAME:PORT`, or the port of the test application.
+/// Splits `NAME:PORT` into name and port. The port defaults to that of the test application.
 fn place(name: &str) -> (&str, String) {
     name.split_once(':')
         .map_or_else(|| (name, CONTAINER_PORT.to_string()), |(name, port)| (name, port.to_owned()))
@@ -67,10 +65,7 @@ fn place(name: &str) -> (&str, String) {
 // === impl Fleet ===
 
 impl Fleet {
-    /// Has all services of the cluster meet in this namespace.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Sets the cluster's default Service Connect namespace.
     pub async fn meet_in(&self, namespace: &str) -> Result<()> {
         let defaults = ecs::ClusterServiceConnectDefaultsRequest { namespace: Some(namespace.to_owned()) };
         let request = ecs::UpdateClusterRequest {
@@ -81,10 +76,8 @@ impl Fleet {
         self.api().clusters.update_cluster(request).await.context("UpdateCluster").map(drop)
     }
 
-    /// Registers the test application, whose port has the name `http`.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Registers a task definition of the test application whose port mapping is named `http`, as Service Connect
+    /// requires.
     pub async fn register_named(&self, family: &str, mode: ecs::NetworkMode) -> Result<()> {
         let mut container = container("1", &[]);
         let port = &mut container.port_mappings[0];
@@ -103,19 +96,13 @@ impl Fleet {
         reply.context("RegisterTaskDefinition").map(drop)
     }
 
-    /// Creates the service `family`, which others reach by that name at the port of its containers. Its tasks have addresses of their own, in
-    /// these groups, or none.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates the service `family`, which Service Connect exposes under that name at the container port. `groups`
+    /// holds the security groups of `awsvpc` tasks, and is `None` for other network modes.
     pub async fn create_named(&self, family: &str, count: i32, groups: Option<&[&str]>) -> Result<()> {
         self.create_connected(family, count, groups, None).await
     }
 
-    /// The same, and what comes from other hosts comes over TLS.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Like [`Self::create_named`] for `awsvpc` tasks, but traffic from other hosts is encrypted with TLS.
     pub async fn create_encrypted(&self, family: &str, count: i32) -> Result<()> {
         let tls = ecs::ServiceConnectTlsConfiguration {
             issuer_certificate_authority: Some(ecs::ServiceConnectTlsCertificateAuthority::default()),
@@ -165,10 +152,7 @@ impl Fleet {
         self.api().services.create_service(request).await.context("CreateService").map(drop)
     }
 
-    /// Compiles a client for containers.
-    ///
-    /// # Errors
-    /// When it does not compile.
+    /// Compiles a C test client as a static musl binary that can run in any container, and returns its path.
     pub fn build_client(&self, source: &str) -> Result<PathBuf> {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
         let client = self.scratch("ask");
@@ -177,20 +161,19 @@ impl Fleet {
         Ok(client)
     }
 
-    /// Asks for a name from the first container of a task, so often as fast as it can.
+    /// Resolves `name` `times` times, as fast as possible, from the task's first container. Fetches the page only after
+    /// the first lookup.
     ///
     /// # Errors
-    /// When the client cannot run there.
+    /// If the client cannot run in the container. Failed requests are only counted.
     pub fn ask(&self, task: &ecs::Task, client: &Path, name: &str, times: u32) -> Result<Asked> {
         let ((name, port), times) = (place(name), times.to_string());
         let line = self.in_container(task, client, &[name, &port, &times])?;
         asked(&output(&mut { line })?)
     }
 
-    /// Asks for a name and the page there 25 times a second, until it is told to finish.
-    ///
-    /// # Errors
-    /// When the client cannot run there.
+    /// Starts a client in the task's first container that resolves `name` and fetches its page 25 times a second, until
+    /// it is stopped.
     pub fn keep_asking(&self, task: &ecs::Task, client: &Path, name: &str) -> Result<Asking> {
         let (name, port) = place(name);
         let mut line = self.in_container(task, client, &[name, &port])?;
@@ -198,20 +181,18 @@ impl Fleet {
         Ok(Asking(line.spawn()?))
     }
 
-    /// Fetches a page so often from the first container of a task, looking the name up each time.
+    /// Fetches the page at `name` `times` times from the task's first container, resolving the name each time.
     ///
     /// # Errors
-    /// When the client cannot run there.
+    /// If the client cannot run in the container. Failed requests are only counted.
     pub fn fetch(&self, task: &ecs::Task, client: &Path, name: &str, times: u32) -> Result<Asked> {
         let ((name, port), times) = (place(name), times.to_string());
         let line = self.in_container(task, client, &[name, &port, &times, "pages"])?;
         asked(&output(&mut { line })?)
     }
 
-    /// Runs a program of this machine as if it were in the first container of a task: with its network, and with whom that asks for names.
-    ///
-    /// # Errors
-    /// When it fails.
+    /// Runs one of the test machine's binaries with the network namespace and `resolv.conf` of the task's first
+    /// container. Returns its stdout.
     pub fn run_beside(&self, task: &ecs::Task, line: &[&str]) -> Result<String> {
         const AS_THERE: &str = "own=$(mktemp) && (cd /proc/$0/root && cat etc/resolv.conf) >$own && \
             mount --bind $own /etc/resolv.conf && rm $own && exec \"$@\"";
@@ -240,7 +221,8 @@ impl Fleet {
         let engine = self.engine(self.agent_of(task)?);
         let id = task.containers.first().context("it has a container")?.runtime_id();
         ensure!(!id.is_empty(), "it has not begun");
-        // Only once: a program that is being overwritten cannot be started.
+        // Copy the client into each container only once, because a binary cannot be started while it is being
+        // overwritten.
         let mut has_client = self.has_client.lock();
         if !has_client.contains(id) {
             engine.docker(&["cp", &client.display().to_string(), &format!("{id}:{CLIENT}")])?;

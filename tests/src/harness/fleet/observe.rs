@@ -1,4 +1,4 @@
-//! What a test sees of a fleet: through the API, and past it through the engines.
+//! Inspects a fleet, through the API and directly through Docker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,31 +23,31 @@ use crate::harness::{control_groups, http};
 // === impl Fleet ===
 
 impl Fleet {
-    /// How many controllers the fleet was built with, spares included.
+    /// Returns the number of controllers, including spares.
     #[must_use]
     pub fn controllers(&self) -> usize {
         self.controllers.len()
     }
 
-    /// How many agents it has.
+    /// Returns the number of agents, including spares.
     #[must_use]
     pub fn agents(&self) -> usize {
         self.agents.len()
     }
 
-    /// The memory a member uses, in KiB.
+    /// Returns a member's memory usage in KiB, or `None` if it is not running.
     #[must_use]
     pub fn memory_kib(&self, member: Member) -> Option<u64> {
         self.seat(member).daemon.memory_kib()
     }
 
-    /// Everything that a member has logged.
+    /// Returns a member's whole log, across restarts.
     #[must_use]
     pub fn log(&self, member: Member) -> String {
         self.seat(member).daemon.log()
     }
 
-    /// How many instances were declared lost at any time, according to the controllers' logs.
+    /// Returns how many container instances were ever declared lost, according to the controllers' logs.
     #[must_use]
     pub fn instances_declared_lost(&self) -> usize {
         let logs: String = self.controllers.iter().map(|seat| seat.daemon.log()).collect();
@@ -55,60 +55,51 @@ impl Fleet {
         lines.map(|(_, fields)| fields).collect::<BTreeSet<_>>().len()
     }
 
-    /// The process of a member; nothing when it does not run.
+    /// Returns a member's process id, or `None` if it is not started.
     #[must_use]
     pub fn pid(&self, member: Member) -> Option<u32> {
         self.seat(member).daemon.pid()
     }
 
-    /// The value of one of a member's metrics.
-    ///
-    /// # Errors
-    /// When it does not tell.
+    /// Returns the value of one of a member's Prometheus metrics, or an error if the member does not export it.
     pub async fn metric(&self, member: Member, name: &str) -> Result<f64> {
         let metrics = self.metrics(member).await?;
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         Ok(value.with_context(|| format!("there is no {name}"))?.parse()?)
     }
 
-    /// All metrics of a member, as Prometheus reads them.
-    ///
-    /// # Errors
-    /// When it does not tell.
+    /// Returns all metrics of a member, in the Prometheus text format.
     pub async fn metrics(&self, member: Member) -> Result<String> {
         let address = self.seat(member).daemon.served("ops").context("it tells no metrics")?;
         http::get(address.parse()?, "/metrics").await
     }
 
-    /// The body and the status code of a member's `/readyz`, requested on its own host.
-    ///
-    /// # Errors
-    /// When it does not respond.
+    /// Requests a member's `/readyz` from its own host, and returns the response body followed by the status code.
     pub fn readiness(&self, member: Member) -> Result<String> {
         let address = self.seat(member).daemon.served("ops").context("it has no operator's port")?;
         let curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "10", "--write-out", "%{http_code}"];
         output(self.place(member)?.command().args(curl).arg(format!("http://{address}/readyz")))
     }
 
-    /// What a member keeps on its disk, in KiB.
+    /// Returns the disk usage of a member's data directory in KiB.
     #[must_use]
     pub fn disk_kib(&self, member: Member) -> u64 {
         blocks(&self.data_dir(member)) / 2
     }
 
-    /// Where a member keeps what it has to know after a restart.
+    /// Returns the directory in which a member stores its persistent state.
     #[must_use]
     pub fn data_dir(&self, member: Member) -> PathBuf {
         self.dir.join(self.seat(member).daemon.name()).join("data")
     }
 
-    /// A path for a file of the test's own, gone with the fleet.
+    /// Returns a path for a temporary file or directory, which is deleted with the fleet.
     #[must_use]
     pub fn scratch(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Files of all members, logs included, that have this text in them.
+    /// Returns the files of all members, including logs, that contain `text`.
     #[must_use]
     pub fn files_with(&self, text: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
@@ -116,33 +107,33 @@ impl Fleet {
         found
     }
 
-    /// The container instance of an agent.
+    /// Returns the id of an agent's container instance.
     #[must_use]
     pub fn instance(&self, agent: usize) -> &str {
         &self.agents[agent].instance_id
     }
 
-    /// How a controller is known to the others.
+    /// Returns the address that a controller advertises to its peers.
     #[must_use]
     pub fn controller_address(&self, controller: usize) -> &str {
         &self.controllers[controller].address
     }
 
-    /// The agent on whose host a task is.
+    /// Returns the index of the agent that a task is placed on.
     ///
     /// # Errors
-    /// When the task is not placed on any of them.
+    /// If the task is not placed on any agent of this fleet.
     pub fn agent_of(&self, task: &Task) -> Result<usize> {
         let instance = id_of(task.placed_on_arn.as_deref().unwrap_or_else(|| task.container_instance_arn()));
         let agent = self.agents.iter().position(|agent| agent.instance_id == instance);
         agent.with_context(|| format!("task {} is on an unknown instance {instance:?}", task.task_arn()))
     }
 
-    /// The tasks of a service that are RUNNING on instances that are not lost, exactly `count` of them, with no other on
-    /// the way. What became of a task on a lost instance nobody knows, so it does not count.
+    /// Returns the service's tasks if there are exactly `count` and all are RUNNING. Tasks on instances whose agent is
+    /// disconnected are ignored, because their state is unknown.
     ///
     /// # Errors
-    /// When there are more or fewer.
+    /// If there are more or fewer tasks, or some are not RUNNING.
     pub async fn running(&self, service: &str, count: usize) -> Result<Vec<Task>> {
         let (api, mut connected) = (self.api(), BTreeSet::new());
         for instance in api.instances().await?.into_iter().filter(ContainerInstance::agent_connected) {
@@ -161,10 +152,7 @@ impl Fleet {
         Ok(tasks)
     }
 
-    /// The service deployments of a service, newest first.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Returns the deployments of a service, newest first.
     pub async fn service_deployments(&self, service: &str) -> Result<Vec<ServiceDeployment>> {
         let mut client = self.api().service_deployments;
         let list = ListServiceDeploymentsRequest { service: Some(service.to_owned()), ..Default::default() };
@@ -180,10 +168,7 @@ impl Fleet {
         Ok(all.into_inner().service_deployments)
     }
 
-    /// How many of the tasks each zone has.
-    ///
-    /// # Errors
-    /// When one is not placed.
+    /// Counts the tasks in each availability zone. Returns an error if a task is not placed.
     pub fn by_zone(&self, tasks: &[Task]) -> Result<BTreeMap<&str, usize>> {
         let mut zones = BTreeMap::new();
         for task in tasks {
@@ -192,11 +177,11 @@ impl Fleet {
         Ok(zones)
     }
 
-    /// Everything that tasks could leave on an agent's host, a line each: containers, volumes, networks, interfaces,
-    /// routes, rules of packet filters, mounts, control groups, files that were made for them.
+    /// Lists everything that tasks could leave behind on an agent's host, one entry each: containers, volumes,
+    /// networks, interfaces, routes, firewall rules, mounts, cgroups and task files.
     ///
     /// # Errors
-    /// When the host is off, or shares the network of this machine: then the traces of others are among them.
+    /// If the host is off, or the agent runs on loopback, where the list would include the resources of other tests.
     pub fn traces(&self, agent: usize) -> Result<BTreeSet<String>> {
         let place = self.place(Member::Agent(agent))?;
         ensure!(!matches!(place, Place::Here), "agent {agent} has no host of its own");
@@ -211,9 +196,10 @@ impl Fleet {
         let on_host = |script: &str| output(place.command().args(["sh", "-c", script]));
         note("interface", &on_host("ip -oneline link | cut -d: -f2 | cut -d@ -f1")?);
         note("route", &on_host("ip route show table all | sed '/^local/d; /^broadcast/d; /cache/d'")?);
-        // Counters tell of packets, not of rules.
+        // Strip the packet counters, which change while the rules stay the same.
         note("rule", &on_host("nft list ruleset | sed 's/counter packets [0-9]* bytes [0-9]*//'")?);
-        // Networks and containers of other tests come and go in the sight of all. This host's engine has other folders.
+        // Ignore the mounts of other tests' networks and containers, which every host can see. This host's Docker
+        // daemon uses different directories.
         let own = r"sed -E '\,^(/run/(docker/)?netns|/var/lib/docker)/,d'";
         note("mount", &on_host(&format!("cut -d' ' -f2 /proc/self/mounts | {own}"))?);
         for group in control_groups::of_instance(self.instance(agent)) {
@@ -225,19 +211,13 @@ impl Fleet {
         Ok(seen)
     }
 
-    /// The containers that really run for an agent.
-    ///
-    /// # Errors
-    /// When its engine does not answer.
+    /// Returns the running containers of an agent, as Docker reports them.
     pub fn containers(&self, agent: usize) -> Result<Vec<Container>> {
         let label = format!("berth.container-instance={}", self.agents[agent].instance_id);
         self.engine(agent).running(&label)
     }
 
-    /// The containers that really run, on all engines.
-    ///
-    /// # Errors
-    /// When an engine does not answer.
+    /// Returns the running containers of all agents, as Docker reports them.
     pub fn all_containers(&self) -> Result<Vec<Container>> {
         let mut all = Vec::new();
         for agent in 0..self.agents.len() {
@@ -246,15 +226,12 @@ impl Fleet {
         Ok(all)
     }
 
-    /// Where a task answers requests.
-    ///
-    /// # Errors
-    /// When it has no port.
+    /// Returns the host address and port at which a task serves requests, or an error if it has no published port.
     pub fn endpoint(&self, task: &Task) -> Result<SocketAddr> {
         self.endpoints().of(task).with_context(|| format!("task {} has no port", task.task_arn()))
     }
 
-    /// Watches a service's tasks with requests from now on: see [`Probe`].
+    /// Starts a [`Probe`] that continuously sends requests to the service's tasks.
     #[must_use]
     pub fn probe(&self, service: &str) -> Probe {
         Probe::start(self.api(), service.to_owned(), self.endpoints())
@@ -271,7 +248,8 @@ impl Fleet {
     }
 }
 
-/// Only files: whoever reads a pipe of the container engine waits for ever.
+/// Collects the files below `path` that contain `text`. Reads only regular files, because reading one of Docker's named
+/// pipes would block forever.
 fn find(path: &Path, text: &[u8], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         let (path, kind) = (entry.path(), entry.file_type());
@@ -284,7 +262,7 @@ fn find(path: &Path, text: &[u8], found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Blocks of 512 bytes that a folder takes up; a file may be gone before it is looked at.
+/// Returns a directory's disk usage in 512-byte blocks. Files that are deleted during the walk count as 0.
 fn blocks(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let size = |path: &Path| match path.symlink_metadata() {

@@ -1,4 +1,4 @@
-//! Services whose deployments move traffic between two target groups.
+//! Support for testing deployments that shift traffic between two target groups.
 
 use anyhow::{Context as _, Result};
 use berth_proto::ecs::v1 as ecs;
@@ -7,24 +7,22 @@ use berth_proto::elb::v2 as elb;
 use super::Fleet;
 use super::deploy::{CONTAINER, CONTAINER_PORT};
 
-/// A load balancer with two target groups, a port for everybody and one for tests.
+/// A load balancer with two target groups, a production listener and a test listener.
 #[derive(Clone, Debug)]
 pub struct Pair {
-    /// For everybody.
+    /// The port of the production listener.
     pub port: u16,
-    /// For tests.
+    /// The port of the test listener.
     pub test_port: u16,
-    /// As a service names it.
+    /// The load balancer configuration to put into a service.
     pub balancer: ecs::LoadBalancer,
 }
 
 // === impl Fleet ===
 
 impl Fleet {
-    /// Makes such a load balancer, whose requests all go to the first target group.
-    ///
-    /// # Errors
-    /// When a call fails.
+    /// Creates a load balancer with two target groups. Its production and test listeners both forward to the first
+    /// group.
     pub async fn make_pair(&self, name: &str) -> Result<Pair> {
         let api = self.api();
         let (port, group) = self.make_balancer(name).await?;
@@ -65,10 +63,8 @@ impl Fleet {
         Ok(Pair { port, test_port, balancer })
     }
 
-    /// Creates the service `family` behind it, or has it deployed anew, by this strategy.
-    ///
-    /// # Errors
-    /// When the call fails.
+    /// Creates the service `family` behind the load balancer `pair`, with this deployment configuration. If the service
+    /// exists, forces a new deployment instead.
     pub async fn shift(
         &self,
         family: &str,

@@ -1,7 +1,8 @@
-//! The switch, the cables and the addresses of a slot's hosts; all of it by `ip`, which every Linux has.
+//! The virtual network of a slot's simulated hosts: a bridge, veth pairs and addresses, all set up with the `ip`
+//! command.
 //!
-//! Host `n` of slot `s` is `10.250.s.(10 + n)` in the namespace `berth-s-hn`; the switch is `br0` in `berth-s-sw`. This
-//! process is `10.250.s.1` through the interface `berth-s`.
+//! Host `n` of slot `s` has the address `10.250.s.(10 + n)` in the namespace `berth-s-hn`. The switch is the bridge
+//! `br0` in `berth-s-sw`. The test process has the address `10.250.s.1` on the interface `berth-s`.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -11,15 +12,17 @@ use anyhow::Result;
 
 use crate::harness::command::run;
 
-/// See the module. Removed by [`sweep`], not when dropped: the namespaces still have processes then.
+/// The virtual network of a slot's hosts. It is removed by [`sweep`] and not on drop, because its namespaces still have
+/// processes at that point.
 #[derive(Debug)]
 pub(super) struct Network {
     slot: u8,
 }
 
-/// Removes the namespaces of a slot.
+/// Removes the network namespaces of a slot, and the test process's interface to them.
 pub(super) fn sweep(slot: u8) {
-    // It would go with the switch, but the kernel takes its time over that.
+    // Delete the interface explicitly. It would disappear with the switch's namespace, but the kernel does that only
+    // after a delay.
     let _ = run(&format!("ip link delete berth-{slot}"));
     let names = fs::read_dir("/run/netns").into_iter().flatten().flatten();
     for name in names.filter_map(|entry| entry.file_name().into_string().ok()) {
@@ -32,7 +35,8 @@ pub(super) fn sweep(slot: u8) {
 // === impl Network ===
 
 impl Network {
-    /// The switch, with cables to `hosts` hosts and to this process.
+    /// Creates the switch, and connects `hosts` hosts and the test process to it. With `apart`, traffic between hosts
+    /// is routed.
     pub(super) fn create(slot: u8, hosts: u8, apart: bool) -> Result<Self> {
         let network = Self { slot };
         let switch = network.switch();
@@ -57,12 +61,12 @@ impl Network {
         Ipv4Addr::new(10, 250, self.slot, 10 + host)
     }
 
-    /// The file that stands for a host's network namespace.
+    /// Returns the path of a host's named network namespace.
     pub(super) fn namespace(&self, host: u8) -> PathBuf {
         Path::new("/run/netns").join(self.host(host))
     }
 
-    /// A port without a bridge forwards nothing, but the link at the other end stays up.
+    /// Detaches a host's port from the bridge. The port then forwards nothing, but the host's end of the link stays up.
     pub(super) fn unplug(&self, host: u8) -> Result<()> {
         run(&format!("ip -n {} link set p{host} nomaster", self.switch())).map(drop)
     }
@@ -84,7 +88,7 @@ impl Network {
         run(&format!("ip -n {name} route add default via {gateway} dev eth0 onlink")).map(drop)
     }
 
-    /// The switch passes on what hosts send it, and does not tell them of shorter ways.
+    /// Makes the switch route packets between hosts, without sending ICMP redirects that would let them bypass it.
     fn add_router(&self) -> Result<()> {
         let switch = self.switch();
         run(&format!("ip -n {switch} address add {}/24 dev br0", self.router()))?;

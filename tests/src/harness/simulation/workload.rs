@@ -1,8 +1,9 @@
 //! The services of a simulated fleet. Each has its own task definition and ten `awsvpc` tasks, spread over the zones.
 //!
-//! Ten services are an application with one security group, which admits itself and the load balancers. Three of them are
-//! behind a load balancer, four use Service Connect, two have Cloud Map names, and one is a worker without a port.
-//! Ten applications are a team with one namespace and one Application Load Balancer, which has a host rule for each service.
+//! Ten services form an application with one security group, which admits its own members and the load balancers. Three
+//! of the ten are behind a load balancer, four use Service Connect, two have Cloud Map names, and one is a worker
+//! without a port. Ten applications form a team with one namespace and one Application Load Balancer, which has a host
+//! rule for each service.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +23,8 @@ use crate::harness::wait::try_until;
 /// The desired count of every service.
 pub const TASKS_PER_SERVICE: usize = 10;
 
-/// A target group and a DNS name that belong to no service. Changes are made to these.
+/// The names of a target group and a DNS name that belong to no service. The simulation changes them to measure how
+/// fast changes propagate.
 pub(super) const WATCHED_GROUP: &str = "watched";
 pub(super) const WATCHED_NAME: &str = "watched.team-0.test";
 
@@ -33,11 +35,11 @@ const CONTAINER: &str = "app";
 const PORT: i32 = 8080;
 const FIRST_LISTENER_PORT: i32 = 10_000;
 
-/// What was created.
+/// The services of a simulation, and the resources that were created for them.
 #[derive(Debug)]
 pub struct Workload {
     services: usize,
-    /// The services that are yet to be created.
+    /// The requests for the services that have not been created yet.
     requests: Vec<ecs::CreateServiceRequest>,
     /// The ARNs of the services' target groups.
     target_groups: Vec<String>,
@@ -45,7 +47,7 @@ pub struct Workload {
     watched_name_id: String,
 }
 
-/// What the services of a team share.
+/// The namespace and load balancer that a team of ten applications shares.
 struct Team {
     api: Api,
     timeout: Duration,
@@ -55,7 +57,7 @@ struct Team {
     balancer_group: String,
 }
 
-/// Makes a call, and repeats it while the error is temporary.
+/// Makes an API call, and retries it while the error is temporary.
 macro_rules! call {
     ($api:expr, $timeout:expr, $client:ident . $operation:ident ($request:expr)) => {{
         let request = $request;
@@ -67,7 +69,8 @@ macro_rules! call {
 // === impl Workload ===
 
 impl Workload {
-    /// Creates all that this many services need. Teams work in parallel.
+    /// Creates the resources that this number of services depend on, but not the services themselves. Teams are
+    /// prepared in parallel.
     pub(super) async fn prepare(api: &Api, services: usize, timeout: Duration) -> Result<Self> {
         let anywhere = ec2::PermittedRange { cidr_ip: Some("0.0.0.0/0".to_owned()), ..Default::default() };
         let public = ec2::Permission { ip_ranges: vec![anywhere], ..tcp(FIRST_LISTENER_PORT, 65_535) };
@@ -109,12 +112,9 @@ impl Workload {
         .await
     }
 
-    /// Waits until every deployment has completed and every target is healthy.
-    ///
-    /// # Errors
-    /// When that takes too long.
+    /// Waits until every deployment has completed and every target is healthy. Returns an error after `timeout`.
     pub async fn await_steady(&self, api: &Api, timeout: Duration) -> Result<()> {
-        // What is done is not described again.
+        // Track progress across attempts, so that finished services and target groups are not described again.
         let (mut services, mut groups) = (0, 0);
         try_until(timeout, async || {
             while let Some(group) = self.target_groups.get(groups) {
@@ -216,7 +216,7 @@ impl Team {
         })
     }
 
-    /// Prepares the services with these numbers.
+    /// Creates the dependencies of the services with these numbers, and returns the requests that create the services.
     async fn services(&self, numbers: Range<usize>) -> Result<Vec<ecs::CreateServiceRequest>> {
         let (mut requests, mut group) = (Vec::new(), String::new());
         for number in numbers {
@@ -319,7 +319,7 @@ impl Team {
     }
 }
 
-/// Repeats a call as long as the controllers are busy or have no leader.
+/// Retries a call while the controllers are busy or have no leader.
 async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T> {
     let temporary = [Code::Unavailable, Code::Aborted, Code::ResourceExhausted, Code::DeadlineExceeded];
     let outcome = try_until(timeout, async || match attempt().await {
@@ -329,7 +329,7 @@ async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<Response<
     Ok(outcome.await??.into_inner())
 }
 
-/// Creates a security group with one inbound rule, which is given the group's ID.
+/// Creates a security group with one inbound rule, which `rule` builds from the new group's id. Returns that id.
 async fn security_group(
     api: &Api,
     timeout: Duration,
@@ -379,7 +379,7 @@ fn address(number: usize) -> String {
     format!("10.255.{}.{}", number / 250, 1 + number % 250)
 }
 
-/// One container that uses 5 % of a core.
+/// Returns a task definition with one simulated container that uses 5 % of a core.
 fn definition(family: &str) -> ecs::RegisterTaskDefinitionRequest {
     let port = ecs::PortMapping {
         name: Some("http".to_owned()),
