@@ -27,14 +27,14 @@ const METADATA: &str = "ECS_CONTAINER_METADATA_URI_V4";
 
 /// Returns the service's only task, which must be running.
 async fn task_of(fleet: &Fleet, service: &str) -> ecs::Task {
-    fleet.running(service, 1).await.expect("it runs").remove(0)
+    fleet.running(service, 1).await.expect("the service has one running task").remove(0)
 }
 
 async fn metadata(fleet: &Fleet, task: &ecs::Task, path: &str) -> Value {
-    let endpoint = fleet.endpoint(task).expect("it has a port");
-    let (status, body) = ask(endpoint, METADATA, path, None).await.expect("answered");
+    let endpoint = fleet.endpoint(task).expect("the task has a published port");
+    let (status, body) = ask(endpoint, METADATA, path, None).await.expect("the metadata endpoint responds");
     assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).expect("JSON")
+    serde_json::from_str(&body).expect("the response is JSON")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,7 +180,10 @@ async fn a_task_with_a_role_gets_credentials_that_end() {
     let endpoint = fleet.endpoint(&task_of(&fleet, "web").await).unwrap();
     let variables = ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
     let told = berth_tests::harness::http::get_patiently(endpoint, "/").await.unwrap();
-    let variable = variables.into_iter().find(|name| told.contains(name)).expect("one of both");
+    let variable = variables
+        .into_iter()
+        .find(|name| told.contains(name))
+        .expect("one of the two credentials variables is set");
     let (status, body) = ask(endpoint, variable, "", None).await.unwrap();
     let credentials: Value = serde_json::from_str(&body).unwrap();
     assert_eq!(status, 200, "{body}");

@@ -46,7 +46,7 @@ async fn renewal(fleet: &Fleet, id: &str) {
 
 #[track_caller]
 fn assert_fails(result: Result<String>, text: &str) {
-    let error = format!("{:#}", result.expect_err("it is rejected"));
+    let error = format!("{:#}", result.expect_err("the command fails"));
     assert!(error.contains(text), "{error}");
 }
 

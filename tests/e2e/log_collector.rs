@@ -22,7 +22,10 @@ const AWAY: &str = "the log collector is unavailable";
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     let driver = ecs::LogDriver::Awslogs;
-    fleet.register_logged(family, environment, driver, &OPTIONS).await.expect("register");
+    fleet
+        .register_logged(family, environment, driver, &OPTIONS)
+        .await
+        .expect("the task definition is registered");
 }
 
 /// Checks that the numbered lines are exactly `line 1` to `line {count}`, in order.
@@ -42,8 +45,8 @@ fn texts(lines: &[Line]) -> impl Iterator<Item = &str> {
 /// Makes the container log a line by sending it a SIGTERM, which it ignores. Waits until the collector has received
 /// `times` such lines in total.
 async fn make_it_write(fleet: &Fleet, collector: &Collector, times: usize) {
-    let id = fleet.containers(0).expect("the engine answers").remove(0).id;
-    fleet.engine(0).docker(&["kill", "--signal", "TERM", &id]).expect("it runs");
+    let id = fleet.containers(0).expect("Docker lists the containers").remove(0).id;
+    fleet.engine(0).docker(&["kill", "--signal", "TERM", &id]).expect("the container is running");
     until("what it writes now arrives", SOON, async || {
         let lines = collector.lines("web");
         let seen = texts(&lines).filter(|line| *line == "SIGTERM ignored").count();
@@ -59,12 +62,12 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
     if !require_docker() {
         return;
     }
-    let mut collector = Collector::start().expect("a port");
-    let config = tempfile::NamedTempFile::new().expect("a file");
+    let mut collector = Collector::start().expect("a port is free");
+    let config = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     let key = KEY.replace(' ', "%20");
     let settings =
         format!("log_collector = {:?}\nlog_collector_headers = \"api-key={key}\"\n", collector.url());
-    std::fs::write(config.path(), settings).expect("it is written");
+    std::fs::write(config.path(), settings).expect("the configuration file is written");
     let mut fleet = Fleet::builder()
         .controllers(1)
         .agents(1)
@@ -76,18 +79,18 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
     // Make the collector stop accepting lines part-way through the log.
     collector.take_at_most(Some(LINES / 5));
     register(&fleet, "web", &[("LOG_LINES", "50000"), ("IGNORE_TERM", "1")]).await;
-    let task = fleet.start_task_on("web", 0).await.expect("started");
+    let task = fleet.start_task_on("web", 0).await.expect("the task starts");
     until("the collector is full", SOON, async || {
         ensure!(fleet.log(Member::Agent(0)).contains(AWAY), "it has {} lines", collector.lines("web").len());
         Ok(())
     })
     .await;
     fleet.kill(Member::Agent(0));
-    collector.go_away().await.expect("it ends");
+    collector.go_away().await.expect("the collector stops");
     fleet.start(Member::Agent(0)).await;
-    ensure_lines(texts(&collector.lines("web")), LINES).expect_err("a part is missing");
+    ensure_lines(texts(&collector.lines("web")), LINES).expect_err("some lines are still missing");
     collector.take_at_most(None);
-    collector.come_back().expect("its port is free");
+    collector.come_back().expect("the collector's port is still free");
     until("every line is there, in its place", LATER, async || {
         ensure_lines(texts(&collector.lines("web")), LINES)
     })
@@ -104,18 +107,18 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
     assert!(again < 10, "{again} lines for one");
 
     register(&fleet, "short", &[("LOG_LINES", "3000"), ("EXIT_CODE", "0")]).await;
-    let short = fleet.start_task_on("short", 0).await.expect("started");
+    let short = fleet.start_task_on("short", 0).await.expect("the task starts");
     until("it has ended", SOON, async || ensure_ended(&fleet, id_of(&short)).await).await;
     until("a container is gone soon after its end", SOON, async || ensure_gone(&fleet, "short")).await;
     ensure_lines(texts(&collector.lines("short")), 3_000)
-        .expect("and not before the collector has all of it");
+        .expect("the collector has every line before the container is removed");
     fleet.allow_disturbance();
     fleet.finish().await;
 }
 
 fn ensure_resource(fleet: &Fleet, task: &str, line: &Line) {
     let id = id_of(task);
-    let container = fleet.containers(0).expect("the engine answers").remove(0).id;
+    let container = fleet.containers(0).expect("Docker lists the containers").remove(0).id;
     let stream = format!("s/app/{id}");
     let expected = [
         ("aws.ecs.cluster.arn", "arn:aws:ecs:us-east-1:000000000000:cluster/default"),
@@ -169,13 +172,13 @@ async fn a_collector_that_is_never_there_holds_up_neither_the_archive_nor_the_en
     fleet.allow(AWAY);
     fleet.allow("dropped log events that the log collector");
     register(&fleet, "web", &[("LOG_LINES", "3000")]).await;
-    let task = fleet.start_task_on("web", 0).await.expect("started");
+    let task = fleet.start_task_on("web", 0).await.expect("the task starts");
     let id = id_of(&task).to_owned();
     until("the archive has all of it", SOON, async || {
         ensure_lines(fleet.berth(&["logs", &id]).await?.lines(), LINES)
     })
     .await;
-    fleet.berth(&["task", "stop", &id]).await.expect("it stops");
+    fleet.berth(&["task", "stop", &id]).await.expect("the stop request succeeds");
     until("it has ended by itself, with its last words in the archive", SOON, async || {
         ensure_ended(&fleet, &id).await?;
         let last = fleet.berth(&["logs", &id, "--tail", "1"]).await?;
@@ -185,7 +188,7 @@ async fn a_collector_that_is_never_there_holds_up_neither_the_archive_nor_the_en
     .await;
     until("its container is gone", SOON, async || ensure_gone(&fleet, "web")).await;
     let lost = fleet.metric(Member::Agent(0), "berth_agent_collector_log_events_lost_total").await;
-    let written = fleet.berth(&["logs", &id]).await.expect("the archive has it").lines().count();
-    assert_eq!(lost.expect("it is counted").to_string(), written.to_string(), "all of it");
+    let written = fleet.berth(&["logs", &id]).await.expect("the archive has the log").lines().count();
+    assert_eq!(lost.expect("the agent counts lost events").to_string(), written.to_string(), "all of it");
     fleet.finish().await;
 }

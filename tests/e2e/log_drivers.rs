@@ -24,24 +24,27 @@ async fn fleet() -> Fleet {
 
 async fn run(fleet: &Fleet, driver: ecs::LogDriver, options: &[(&str, &str)]) -> String {
     let name = format!("logs-{driver:?}-{}", options.len()).to_lowercase();
-    fleet.register_logged(&name, &LINE, driver, options).await.expect("register");
-    fleet.start_task_on(&name, 0).await.expect("started")
+    fleet.register_logged(&name, &LINE, driver, options).await.expect("the task definition is registered");
+    fleet.start_task_on(&name, 0).await.expect("the task starts")
 }
 
 /// Accepts a connection within `SOON`, and returns it as a blocking stream with a read timeout.
 async fn accept(listener: &TcpListener) -> TcpStream {
-    let (stream, _) = timeout(SOON, listener.accept()).await.expect("somebody comes").expect("and is met");
-    let stream = stream.into_std().expect("nothing was read yet");
-    stream.set_nonblocking(false).expect("a socket can");
-    stream.set_read_timeout(Some(SOON)).expect("a socket takes a timeout");
+    let (stream, _) = timeout(SOON, listener.accept())
+        .await
+        .expect("a client connects before the timeout")
+        .expect("the connection is accepted");
+    let stream = stream.into_std().expect("the stream converts to a std stream");
+    stream.set_nonblocking(false).expect("the socket can be made blocking");
+    stream.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
     stream
 }
 
 /// Binds a UDP socket that Docker can send log lines to. Returns the socket and its `udp://` address.
 pub(crate) fn datagrams() -> (UdpSocket, String) {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    socket.set_read_timeout(Some(SOON)).expect("a socket takes a timeout");
-    let address = format!("udp://{}", socket.local_addr().expect("it has one"));
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
+    socket.set_read_timeout(Some(SOON)).expect("the timeout is not zero");
+    let address = format!("udp://{}", socket.local_addr().expect("the socket is bound"));
     (socket, address)
 }
 
@@ -51,7 +54,7 @@ pub(crate) fn receive(socket: &UdpSocket) -> Vec<u8> {
     let length = loop {
         match socket.recv(&mut buffer) {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            received => break received.expect("something comes"),
+            received => break received.expect("a packet arrives before the timeout"),
         }
     };
     buffer.truncate(length);
@@ -66,8 +69,11 @@ async fn files_are_as_many_and_as_large_as_the_definition_says() {
     let fleet = fleet().await;
     let options = [("max-size", "100k"), ("max-file", "3")];
     let lines = [("LOG_LINES", "10000")];
-    fleet.register_logged("kept", &lines, ecs::LogDriver::JsonFile, &options).await.expect("register");
-    let task = fleet.start_task_on("kept", 0).await.expect("started");
+    fleet
+        .register_logged("kept", &lines, ecs::LogDriver::JsonFile, &options)
+        .await
+        .expect("the task definition is registered");
+    let task = fleet.start_task_on("kept", 0).await.expect("the task starts");
     let log = until("the container runs", SOON, async || {
         let id = fleet.containers(0)?.first().context("there is none yet")?.id.clone();
         let format = "{\"config\":{{json .HostConfig.LogConfig}},\"path\":{{json .LogPath}}}";
@@ -77,7 +83,7 @@ async fn files_are_as_many_and_as_large_as_the_definition_says() {
     .await;
     let expected = json!({"Type": "json-file", "Config": {"max-size": "100k", "max-file": "3"}});
     assert_eq!(log["config"], expected);
-    let path = log["path"].as_str().expect("a path").to_owned();
+    let path = log["path"].as_str().expect("the log path is a string").to_owned();
     let id = berth_tests::harness::api::id_of(&task).to_owned();
     until("the last line can be read", SOON, async || {
         let last = fleet.berth(&["logs", &id, "--tail", "2"]).await?;
@@ -95,13 +101,13 @@ async fn a_line_arrives_at_syslog_over_a_connection() {
     if !require_docker() {
         return;
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = format!("tcp://{}", listener.local_addr().expect("it has one"));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let address = format!("tcp://{}", listener.local_addr().expect("the listener is bound"));
     let fleet = fleet().await;
     let options = [("syslog-address", address.as_str()), ("tag", "berth-test"), ("syslog-format", "rfc5424")];
     run(&fleet, ecs::LogDriver::Syslog, &options).await;
     let mut line = String::new();
-    BufReader::new(accept(&listener).await).read_line(&mut line).expect("a line comes");
+    BufReader::new(accept(&listener).await).read_line(&mut line).expect("a log line arrives");
     assert!(line.contains("berth-test") && line.trim_end().ends_with("line 1"), "{line}");
     fleet.finish().await;
 }
@@ -135,12 +141,13 @@ async fn a_line_arrives_at_fluentd() {
     if !require_docker() {
         return;
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("it has one").to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let address = listener.local_addr().expect("the listener is bound").to_string();
     let fleet = fleet().await;
     run(&fleet, ecs::LogDriver::Fluentd, &[("fluentd-address", &address), ("tag", "berth-test")]).await;
     // A message of Fluentd's Forward protocol is an array of tag, time, record and options.
-    let message: Value = rmp_serde::from_read(accept(&listener).await).expect("MessagePack comes");
+    let message: Value =
+        rmp_serde::from_read(accept(&listener).await).expect("a MessagePack message arrives");
     assert_eq!(message[0], "berth-test", "{message}");
     assert_eq!(message[2]["log"], "line 1", "{message}");
     assert_eq!(message[2]["source"], "stdout", "{message}");
@@ -186,10 +193,10 @@ async fn a_secret_option_is_seen_by_the_engine_and_by_nobody_who_asks_for_the_de
     }
     let (socket, address) = datagrams();
     let fleet = fleet().await;
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), VALUE).expect("it is written");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
+    std::fs::write(file.path(), VALUE).expect("the file is written");
     let path = file.path().to_string_lossy().into_owned();
-    fleet.berth(&["secret", "create", "log-tag", "--file", &path]).await.expect("made");
+    fleet.berth(&["secret", "create", "log-tag", "--file", &path]).await.expect("the secret is created");
     let log = ecs::LogConfiguration {
         log_driver: Some(ecs::LogDriver::Gelf.into()),
         options: [("gelf-address", address.as_str()), ("gelf-compression-type", "none")]
@@ -200,11 +207,14 @@ async fn a_secret_option_is_seen_by_the_engine_and_by_nobody_who_asks_for_the_de
             value_from: Some("arn:aws:secretsmanager:us-east-1:000000000000:secret:log-tag".to_owned()),
         }],
     };
-    fleet.register_with_secret_log("secret", &LINE, log).await.expect("register");
-    fleet.start_task_on("secret", 0).await.expect("started");
+    fleet.register_with_secret_log("secret", &LINE, log).await.expect("the task definition is registered");
+    fleet.start_task_on("secret", 0).await.expect("the task starts");
     let message: Value = serde_json::from_slice(&receive(&socket)).expect("GELF is JSON");
     assert_eq!(message["_tag"], VALUE, "{message}");
-    let told = fleet.berth(&["task-definition", "describe", "secret", "-o", "json"]).await.expect("told");
+    let told = fleet
+        .berth(&["task-definition", "describe", "secret", "-o", "json"])
+        .await
+        .expect("the task definition can be described");
     assert!(told.contains("log-tag") && !told.contains(VALUE), "{told}");
     fleet.finish().await;
 }
@@ -219,8 +229,11 @@ async fn what_local_keeps_can_be_read_and_none_keeps_nothing() {
     for (driver, name, options) in
         [(ecs::LogDriver::Local, "local", vec![("max-size", "1m")]), (ecs::LogDriver::None, "none", vec![])]
     {
-        fleet.register_logged(name, &lines, driver, &options).await.expect("register");
-        let arn = fleet.start_task_on(name, 0).await.expect("started");
+        fleet
+            .register_logged(name, &lines, driver, &options)
+            .await
+            .expect("the task definition is registered");
+        let arn = fleet.start_task_on(name, 0).await.expect("the task starts");
         let id = berth_tests::harness::api::id_of(&arn).to_owned();
         let container = until("the container runs", SOON, async || {
             let mut running = fleet.containers(0)?.into_iter();
@@ -228,8 +241,10 @@ async fn what_local_keeps_can_be_read_and_none_keeps_nothing() {
         })
         .await;
         let format = "{{.HostConfig.LogConfig.Type}}";
-        let kept =
-            fleet.engine(0).docker(&["inspect", "--format", format, &container.id]).expect("it is there");
+        let kept = fleet
+            .engine(0)
+            .docker(&["inspect", "--format", format, &container.id])
+            .expect("the container exists");
         assert_eq!(kept.trim(), name);
         until("the end of its log is known", SOON, async || {
             let read = fleet.berth_output(&["logs", &id]).await?;

@@ -28,7 +28,10 @@ const AGENT_KIB: u64 = 300 << 10;
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     let driver = ecs::LogDriver::Awslogs;
-    fleet.register_logged(family, environment, driver, &OPTIONS).await.expect("register");
+    fleet
+        .register_logged(family, environment, driver, &OPTIONS)
+        .await
+        .expect("the task definition is registered");
 }
 
 /// Checks that the log contains `line 1` to `line {count}`, each once and in order. Other lines are ignored.
@@ -49,7 +52,7 @@ async fn a_log_is_whole_though_agent_and_leader_are_killed_and_the_host_is_gone(
     }
     let mut fleet = Fleet::builder().controllers(3).agents(1).start().await;
     register(&fleet, "web", &[("LOG_LINES", "20000")]).await;
-    let task = fleet.start_task_on("web", 0).await.expect("started");
+    let task = fleet.start_task_on("web", 0).await.expect("the task starts");
     let id = id_of(&task).to_owned();
     until("the log begins", SOON, async || {
         ensure!(fleet.berth(&["logs", &id, "--tail", "1"]).await?.contains("line"), "nothing yet");
@@ -150,7 +153,7 @@ async fn a_container_in_non_blocking_mode_goes_on_and_what_is_missing_is_told() 
 /// Starts a task that logs endlessly, then kills the controller, so that a backlog builds up however fast the machine
 /// is. Returns the task id.
 async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
-    let id = id_of(&fleet.start_task_on(family, 0).await.expect("started")).to_owned();
+    let id = id_of(&fleet.start_task_on(family, 0).await.expect("the task starts")).to_owned();
     until("it writes", SOON, async || {
         ensure!(fleet.berth(&["logs", &id, "--tail", "1"]).await?.contains("line"), "nothing yet");
         Ok(())
@@ -170,7 +173,10 @@ async fn loses_lines(options: &[(&str, &str)]) {
     // Use long lines: buffers are limited in bytes, but the processing cost is per line.
     let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
     let options = [&OPTIONS[..], options].concat();
-    fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
+    fleet
+        .register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options)
+        .await
+        .expect("the task definition is registered");
     let id = storm_unheard(&mut fleet, "storm").await;
     until("the agent lets lines go", LATER, async || {
         let memory = fleet.memory_kib(Member::Agent(0)).unwrap_or_default();
@@ -208,7 +214,10 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
     let driver = ecs::LogDriver::Awslogs;
     let lines = [("LOG_LINES", "1000000000")];
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
-    fleet.register_logged("blocking", &lines, driver, &options).await.expect("register");
+    fleet
+        .register_logged("blocking", &lines, driver, &options)
+        .await
+        .expect("the task definition is registered");
     let waits = storm_unheard(&mut fleet, "blocking").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     // Restarting the killed agent must not resume the container, because there is still no controller to take its log.
@@ -222,10 +231,10 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
         Ok(())
     })
     .await;
-    let log = fleet.berth(&["logs", &waits]).await.expect("it is there");
+    let log = fleet.berth(&["logs", &waits]).await.expect("the log can be read");
     assert!(!log.contains("were dropped"), "something is lost");
     ensure_lines(&log, log.lines().filter(|line| line.starts_with("line ")).count())
-        .expect("nothing is lost and nothing is there twice");
+        .expect("no line is lost or duplicated");
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -240,12 +249,15 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
     fleet.allow("pausing a container in blocking mode");
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
     let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
-    fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
+    fleet
+        .register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options)
+        .await
+        .expect("the task definition is registered");
     // Kill the controller, because the agent might otherwise ship the log fast enough and never pause the container.
     let id = storm_unheard(&mut fleet, "storm").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     fleet.stop(Member::Agent(0)).await;
-    ensure_paused(&fleet, 0).expect("an agent that ends in order leaves none behind");
+    ensure_paused(&fleet, 0).expect("a graceful agent shutdown resumes paused containers");
     fleet.start(Member::Agent(0)).await;
     until("it is paused again", SOON, async || ensure_paused(&fleet, 1)).await;
     fleet.start(Member::Controller(0)).await;
@@ -282,8 +294,11 @@ async fn other_drivers_get_their_options_and_unknown_ones_are_refused() {
     {
         let name = if driver == ecs::LogDriver::Syslog { "syslog" } else { "gelf" };
         let options = [(option, address.as_str()), ("tag", "berth-test")];
-        fleet.register_logged(name, &lines, driver, &options).await.expect("register");
-        fleet.start_task_on(name, 0).await.expect("started");
+        fleet
+            .register_logged(name, &lines, driver, &options)
+            .await
+            .expect("the task definition is registered");
+        fleet.start_task_on(name, 0).await.expect("the task starts");
         let received = receive(&listener);
         let text = String::from_utf8_lossy(&received);
         assert!(text.contains(wanted) && received.len() > 10, "{name}: {text}");
@@ -291,7 +306,10 @@ async fn other_drivers_get_their_options_and_unknown_ones_are_refused() {
     // `awsfirelens` is not a Docker log driver. Without a log router container, the definition is rejected with ECS's
     // error message.
     let driver = ecs::LogDriver::Awsfirelens;
-    let refused = fleet.register_logged("fire", &lines, driver, &[]).await.expect_err("no router");
+    let refused = fleet
+        .register_logged("fire", &lines, driver, &[])
+        .await
+        .expect_err("the definition has no log router");
     assert!(format!("{refused:#}").contains("firelens"), "{refused:#}");
     fleet.finish().await;
 }

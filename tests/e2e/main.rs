@@ -76,8 +76,8 @@ const LATER: Duration = Duration::from_secs(120);
 
 /// Registers `family` with the test application, creates its service and waits until `count` tasks run.
 async fn deploy(fleet: &Fleet, family: &str, count: i32) {
-    fleet.register(family, "1", &[]).await.expect("register");
-    fleet.create_service(&ServiceSpec::new(family, count)).await.expect("create");
-    let count = usize::try_from(count).expect("a count of tasks");
+    fleet.register(family, "1", &[]).await.expect("the task definition is registered");
+    fleet.create_service(&ServiceSpec::new(family, count)).await.expect("the service is created");
+    let count = usize::try_from(count).expect("the count is not negative");
     until("the service comes up", SOON, async || fleet.running(family, count).await.map(drop)).await;
 }

@@ -21,12 +21,12 @@ const LOST_MS: u64 = 2_000;
 
 /// Registers `family`, starts a task on the given agent's host, and waits until it runs.
 async fn start(fleet: &Fleet, family: &str, mode: NetworkMode, agent: usize, groups: &[&str]) -> Task {
-    fleet.register_named(family, mode).await.expect("register");
+    fleet.register_named(family, mode).await.expect("the task definition is registered");
     let started = match mode {
         NetworkMode::Awsvpc => fleet.start_addressed(family, agent, groups).await,
         _ => fleet.start_task_on(family, agent).await,
     };
-    let arn = started.expect("start");
+    let arn = started.expect("the task starts");
     until("the client runs", SOON, async || {
         let task = fleet.api().task(&arn).await?;
         ensure!(task.last_status() == "RUNNING", "{}: {}", task.last_status(), task.stopped_reason());
@@ -37,9 +37,9 @@ async fn start(fleet: &Fleet, family: &str, mode: NetworkMode, agent: usize, gro
 
 /// Creates an `awsvpc` service that uses Service Connect in the namespace `shop`, and waits until its tasks run.
 async fn serve(fleet: &Fleet, family: &str, count: i32, groups: &[&str]) {
-    fleet.register_named(family, NetworkMode::Awsvpc).await.expect("register");
-    fleet.create_named(family, count, Some(groups)).await.expect("create");
-    let count = usize::try_from(count).expect("a count");
+    fleet.register_named(family, NetworkMode::Awsvpc).await.expect("the task definition is registered");
+    fleet.create_named(family, count, Some(groups)).await.expect("the service is created");
+    let count = usize::try_from(count).expect("the count is not negative");
     until("the service comes up", SOON, async || fleet.running(family, count).await.map(drop)).await;
 }
 
@@ -63,7 +63,9 @@ fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
     // resolves, and a different error if it does not.
     for name in ["api", "api.shop"] {
         let host = format!("tcp://{name}:9");
-        let said = fleet.run_beside(task, &["docker", "--host", &host, "info"]).expect_err("no engine");
+        let said = fleet
+            .run_beside(task, &["docker", "--host", &host, "info"])
+            .expect_err("no Docker daemon listens there");
         ensure!(said.to_string().contains("Cannot connect"), "Go, asked for {name}: {said}");
     }
     Ok(())
@@ -75,8 +77,8 @@ async fn a_name_has_an_answer_for_every_task_and_throughout_a_deployment() {
         return;
     }
     let mut fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    let client = fleet.build_client(CLIENT).expect("built");
-    fleet.meet_in("shop").await.expect("a namespace");
+    let client = fleet.build_client(CLIENT).expect("the test client compiles");
+    fleet.meet_in("shop").await.expect("the namespace is created");
     serve(&fleet, "api", 1, &[]).await;
     let mut clients = Vec::new();
     for (family, mode) in
@@ -86,17 +88,18 @@ async fn a_name_has_an_answer_for_every_task_and_throughout_a_deployment() {
         for name in ["api", "api.shop", "API.shop."] {
             until("it is found", SOON, async || answers(&fleet, &task, &client, name)).await;
         }
-        resolve_alike(&fleet, &task).expect("every program finds it");
-        let seen = fleet.ask(&task, &client, "api", 10_000).expect("asked");
+        resolve_alike(&fleet, &task).expect("every resolver finds the service");
+        let seen = fleet.ask(&task, &client, "api", 10_000).expect("the test client runs");
         assert!(seen.failures == 0 && seen.longest_ms < LOST_MS, "{family}: {seen:?}");
         clients.push(task);
     }
 
-    let asking = clients.iter().map(|task| fleet.keep_asking(task, &client, "api").expect("asked"));
+    let asking =
+        clients.iter().map(|task| fleet.keep_asking(task, &client, "api").expect("the test client starts"));
     let asking: Vec<_> = asking.collect();
-    let before = fleet.running("api", 1).await.expect("one")[0].task_arn().to_owned();
-    fleet.register_named("api", NetworkMode::Awsvpc).await.expect("register");
-    fleet.deploy_newest("api").await.expect("update");
+    let before = fleet.running("api", 1).await.expect("one task is running")[0].task_arn().to_owned();
+    fleet.register_named("api", NetworkMode::Awsvpc).await.expect("the task definition is registered");
+    fleet.deploy_newest("api").await.expect("the service is updated");
     let gone = async || {
         let tasks = fleet.running("api", 1).await?;
         ensure!(tasks[0].task_arn() != before, "it is the old one");
@@ -104,18 +107,18 @@ async fn a_name_has_an_answer_for_every_task_and_throughout_a_deployment() {
     };
     until("the new one is alone", LATER, gone).await;
     for one in asking {
-        let (seen, said) = one.finish().expect("it went on");
+        let (seen, said) = one.finish().expect("the test client ran until it was stopped");
         assert!(seen.times > 20 && seen.failures == 0, "{seen:?} {said}");
     }
 
     // Stop the agent on the clients' host. Docker and its containers keep running.
     fleet.stop(Member::Agent(0)).await;
     for task in &clients {
-        answers(&fleet, task, &client, "api").expect("names outlive the agent");
+        answers(&fleet, task, &client, "api").expect("names resolve while the agent is stopped");
     }
     fleet.start(Member::Agent(0)).await;
     until("the agent is back", SOON, async || fleet.running("api", 1).await.map(drop)).await;
-    answers(&fleet, &clients[0], &client, "api").expect("and its return");
+    answers(&fleet, &clients[0], &client, "api").expect("names resolve after the agent restarts");
     fleet.finish().await;
 }
 
@@ -125,58 +128,64 @@ async fn no_call_between_services_fails_when_a_host_dies() {
         return;
     }
     let mut fleet = Fleet::builder().controllers(1).agents(3).on_hosts().start().await;
-    let client = fleet.build_client(CLIENT).expect("built");
+    let client = fleet.build_client(CLIENT).expect("the test client compiles");
     let mut proxies = Vec::new();
     for agent in 0..3 {
-        proxies.push(fleet.start_proxy_beside(agent).await.expect("a proxy"));
+        proxies.push(fleet.start_proxy_beside(agent).await.expect("the proxy starts"));
     }
-    fleet.meet_in("shop").await.expect("a namespace");
+    fleet.meet_in("shop").await.expect("the namespace is created");
     let task = start(&fleet, "client", NetworkMode::Bridge, 0, &[]).await;
     for group in ["front", "back"] {
-        fleet.berth(&["security-group", "create", group]).await.expect("create");
+        fleet.berth(&["security-group", "create", group]).await.expect("the security group is created");
     }
     let rule = ["authorize", "back", "--ingress", "--protocol", "tcp", "--port", "8080", "--from", "front"];
-    fleet.berth(&[&["security-group"], rule.as_slice()].concat()).await.expect("authorize");
+    fleet.berth(&[&["security-group"], rule.as_slice()].concat()).await.expect("the ingress rule is added");
     let friend = start(&fleet, "friend", NetworkMode::Awsvpc, 0, &["front"]).await;
     // Proxies prefer targets in their own zone. Drain the client's host so that the services are placed on the other
     // hosts.
-    fleet.set_instance_status(0, ContainerInstanceStatus::Draining).await.expect("draining");
+    fleet
+        .set_instance_status(0, ContainerInstanceStatus::Draining)
+        .await
+        .expect("the instance is set to DRAINING");
     serve(&fleet, "api", 2, &[]).await;
     serve(&fleet, "back", 1, &["back"]).await;
     until("it is reached", SOON, async || answers(&fleet, &task, &client, "api")).await;
 
-    fleet.register_named("bridged", NetworkMode::Bridge).await.expect("register");
-    fleet.create_named("bridged", 1, None).await.expect("create");
+    fleet.register_named("bridged", NetworkMode::Bridge).await.expect("the task definition is registered");
+    fleet.create_named("bridged", 1, None).await.expect("the service is created");
     until("ports of a host are reached alike", SOON, async || answers(&fleet, &task, &client, "bridged"))
         .await;
-    let closed = fleet.ask(&task, &client, "back", 1).expect("asked");
+    let closed = fleet.ask(&task, &client, "back", 1).expect("the test client runs");
     assert_eq!(closed.failures, 1, "its group lets in others alone, whoever connects for them");
     until("a friend reaches it", SOON, async || answers(&fleet, &friend, &client, "back")).await;
 
-    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
-    let api = fleet.running("api", 2).await.expect("two")[0].task_arn().to_owned();
-    let (_, address) = fleet.addressed(&api).await.expect("its address");
-    fleet.register_target(&group, &address, 8_080).await.expect("a target");
-    let name = format!("{}:{port}", fleet.balancer_name("shop").await.expect("its name"));
+    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let api = fleet.running("api", 2).await.expect("two tasks are running")[0].task_arn().to_owned();
+    let (_, address) = fleet.addressed(&api).await.expect("the task has an address");
+    fleet.register_target(&group, &address, 8_080).await.expect("the target is registered");
+    let name =
+        format!("{}:{port}", fleet.balancer_name("shop").await.expect("the load balancer has a DNS name"));
     for one in [&task, &friend] {
         until("a load balancer is found by its name", SOON, async || answers(&fleet, one, &client, &name))
             .await;
     }
 
-    fleet.register_named("vault", NetworkMode::Awsvpc).await.expect("register");
-    fleet.create_encrypted("vault", 1).await.expect("create");
+    fleet.register_named("vault", NetworkMode::Awsvpc).await.expect("the task definition is registered");
+    fleet.create_encrypted("vault", 1).await.expect("the service is created");
     until("what is reached over TLS is reached", SOON, async || answers(&fleet, &task, &client, "vault"))
         .await;
-    let vault = fleet.agent_of(&fleet.running("vault", 1).await.expect("one")[0]).expect("its host");
+    let vault = fleet
+        .agent_of(&fleet.running("vault", 1).await.expect("one task is running")[0])
+        .expect("the task is on a known host");
     let proxy = proxies.remove(vault);
     drop(proxy);
-    let closed = fleet.ask(&task, &client, "vault", 1).expect("asked");
+    let closed = fleet.ask(&task, &client, "vault", 1).expect("the test client runs");
     assert_eq!(closed.failures, 1, "nobody gets there but by the proxy of its host");
-    answers(&fleet, &task, &client, "api").expect("others need none there");
-    proxies.insert(vault, fleet.start_proxy_beside(vault).await.expect("a proxy"));
+    answers(&fleet, &task, &client, "api").expect("a service without TLS needs no proxy on its host");
+    proxies.insert(vault, fleet.start_proxy_beside(vault).await.expect("the proxy starts"));
 
     // Each client sends 25 requests per second.
-    let asking = (0..8).map(|_| fleet.keep_asking(&task, &client, "api").expect("asked"));
+    let asking = (0..8).map(|_| fleet.keep_asking(&task, &client, "api").expect("the test client starts"));
     let asking: Vec<_> = asking.collect();
     let blue_green = DeploymentConfiguration {
         strategy: Some(DeploymentStrategy::BlueGreen.into()),
@@ -189,11 +198,11 @@ async fn no_call_between_services_fails_when_a_host_dies() {
         deployment_configuration: Some(blue_green),
         ..Default::default()
     };
-    fleet.api().services.clone().update_service(update).await.expect("an update");
+    fleet.api().services.clone().update_service(update).await.expect("the service is updated");
     fleet
         .berth(&["service", "wait", "api", "--timeout", "60s"])
         .await
-        .expect("the new version has everything");
+        .expect("the blue/green deployment completes");
     fleet.allow_disturbance();
     fleet.power_off(Member::Agent(1));
     until("its task is replaced", LATER, async || {
@@ -205,7 +214,7 @@ async fn no_call_between_services_fails_when_a_host_dies() {
     .await;
     let mut all = Asked::default();
     for one in asking {
-        let (seen, said) = one.finish().expect("it went on");
+        let (seen, said) = one.finish().expect("the test client ran until it was stopped");
         assert_eq!(seen.failures, 0, "{seen:?} {said}");
         all.times += seen.times;
     }

@@ -26,7 +26,7 @@ server.accept()
 ";
 
 async fn start(fleet: &Fleet) -> ecs::Task {
-    let arn = fleet.start_task_on("ranges", 0).await.expect("start");
+    let arn = fleet.start_task_on("ranges", 0).await.expect("the task starts");
     until("the task runs", SOON, async || {
         let task = fleet.api().describe_tasks(vec![arn.clone()]).await?.remove(0);
         ensure!(task.last_status() == "RUNNING", "{} {}", task.last_status(), task.stopped_reason());

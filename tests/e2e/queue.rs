@@ -13,7 +13,7 @@ async fn run(fleet: &Fleet, flags: &[&str]) -> String {
     let ran = fleet
         .berth(&[&["task", "run", "large", "-o", "name"], flags].concat())
         .await
-        .expect("it is asked for");
+        .expect("the run request succeeds");
     ran.trim().to_owned()
 }
 

@@ -134,7 +134,7 @@ async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_reques
 async fn is_as_before(fleet: &Fleet, before: &[Container]) {
     until("the service is as it was", LATER, async || fleet.running("web", before.len()).await.map(drop))
         .await;
-    let after = fleet.all_containers().expect("list containers");
+    let after = fleet.all_containers().expect("Docker lists the containers");
     assert!(before.iter().all(|container| after.contains(container)), "no container was touched");
 }
 

@@ -22,8 +22,8 @@ pub(super) async fn ended(
 
 /// Creates a two-task service `web` with a circuit breaker that rolls back, and waits until it is deployed.
 async fn with_breaker(fleet: &Fleet) {
-    fleet.register("web", "1", &[]).await.expect("register");
-    fleet.create_service(&ServiceSpec::new("web", 2).roll_back()).await.expect("create");
+    fleet.register("web", "1", &[]).await.expect("the task definition is registered");
+    fleet.create_service(&ServiceSpec::new("web", 2).roll_back()).await.expect("the service is created");
     until("the service is deployed", SOON, async || ended(fleet, "web", Successful).await.map(drop)).await;
 }
 

@@ -24,7 +24,8 @@ use tonic::Code;
 use crate::{LATER, SOON, deploy};
 
 fn identity(fleet: &Fleet) -> ClusterIdentity {
-    ClusterIdentity::load(&fleet.scratch("identity").join("controller.json")).expect("the CLI wrote it")
+    ClusterIdentity::load(&fleet.scratch("identity").join("controller.json"))
+        .expect("the CLI wrote controller.json")
 }
 
 async fn status(fleet: &Fleet) -> String {
@@ -38,7 +39,8 @@ async fn status(fleet: &Fleet) -> String {
 
 async fn prepare_and_start(fleet: &mut Fleet, keys: &[&str]) {
     fleet.berth(&[&["rotate", "prepare"], keys].concat()).await.expect("the request succeeds");
-    let early = fleet.berth(&["rotate", "start"]).await.expect_err("it is rejected").to_string();
+    let early =
+        fleet.berth(&["rotate", "start"]).await.expect_err("the rotation cannot start yet").to_string();
     assert!(early.contains("do not have the new keys"), "{early}");
     fleet.restart_controllers().await;
     assert_eq!(status(fleet).await, "PREPARED");

@@ -69,8 +69,9 @@ impl Drop for Load {
 /// Starts a fake Prometheus remote-write server. Returns its URL, and a channel that receives the head and body of each
 /// request.
 fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let url = format!("http://me:secret@{}/api/v1/write", listener.local_addr().expect("it is bound"));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let url =
+        format!("http://me:secret@{}/api/v1/write", listener.local_addr().expect("the listener is bound"));
     let (sender, written) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -94,7 +95,8 @@ fn taker() -> (String, Receiver<(String, Vec<u8>)>) {
 /// Returns the metric names and the CloudWatch `metric="..."` labels that the Prometheus rules and the dashboard query.
 fn shown() -> Vec<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus");
-    let read = |file: &str| std::fs::read_to_string(folder.join(file)).expect("a file of the repository");
+    let read =
+        |file: &str| std::fs::read_to_string(folder.join(file)).expect("the file is in the repository");
     let asked = (read("berth.rules.yml") + &read("dashboard.json")).replace("\\\"", "\"");
     let words = asked.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     let names =
@@ -112,7 +114,7 @@ fn shown() -> Vec<String> {
 async fn cause_ten_errors(port: u16) {
     for _ in 0..10 {
         until("a task responds with 404", SOON, async || {
-            let error = ask(here(port), "/none", &mut None).expect_err("there is none");
+            let error = ask(here(port), "/none", &mut None).expect_err("the path does not exist");
             ensure!(format!("{error:#}").starts_with("HTTP/1.1 404"), error);
             Ok(())
         })
@@ -134,11 +136,11 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let (url, written) = taker();
     let flag = format!("--remote-write={url}");
     let mut fleet = Fleet::builder().agents(1).controller_flag(&flag).start().await;
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     // 128 CPU units are an eighth of a core.
-    fleet.register_sized("shop", 128).await.expect("register");
-    let (port, group) = fleet.make_balancer("shop").await.expect("a load balancer");
-    fleet.create_balanced("shop", 2, &group).await.expect("a service");
+    fleet.register_sized("shop", 128).await.expect("the task definition is registered");
+    let (port, group) = fleet.make_balancer("shop").await.expect("the load balancer is created");
+    fleet.create_balanced("shop", 2, &group).await.expect("the service is created");
     until("its tasks get requests", SOON, async || {
         let states = fleet.target_states(&group).await?;
         ensure!(states == ["healthy", "healthy"], "{states:?}");
@@ -151,10 +153,10 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     };
     let request =
         ecs::UpdateClusterSettingsRequest { cluster: Some("default".to_owned()), settings: vec![insights] };
-    fleet.api().clusters.update_cluster_settings(request).await.expect("the cluster has insights");
+    fleet.api().clusters.update_cluster_settings(request).await.expect("Container Insights is enabled");
     let load = Load::new(port, LOW_RATE);
     let flags = |max| ["service", "autoscale", "shop", "--cpu", "10", "--min", "2", "--max", max];
-    let said = fleet.berth(&flags("4")).await.expect("it is told to");
+    let said = fleet.berth(&flags("4")).await.expect("auto scaling is configured");
     assert!(said.contains("2 to 4") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
     let desired = async || anyhow::Ok(fleet.api().service("shop").await?.desired_count());
     // The two tasks only get past their startup period during this wait. At low load the service must not scale out.
@@ -181,7 +183,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
-    let said = fleet.berth(&["service", "scaling", "shop"]).await.expect("it says why");
+    let said = fleet.berth(&["service", "scaling", "shop"]).await.expect("the scaling activities are listed");
     assert!(said.contains("Setting desired count to 4"), "{said}");
     assert!(said.contains("2 tasks running, which requires"), "{said}");
     until("they run", LATER, async || fleet.running("shop", 4).await.map(drop)).await;
@@ -201,9 +203,10 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         .load_balancers
         .describe_load_balancers(DescribeLoadBalancersRequest::default())
         .await
-        .expect("it is there");
+        .expect("the load balancers are listed");
     let arn = arn.into_inner().load_balancers[0].load_balancer_arn().to_owned();
-    let dimension = format!("LoadBalancer={}", arn.split_once("loadbalancer/").expect("an ARN").1);
+    let dimension =
+        format!("LoadBalancer={}", arn.split_once("loadbalancer/").expect("the ARN names a load balancer").1);
     let balancer = ["--namespace", "AWS/ApplicationELB", "-d", &dimension];
     let service =
         ["--namespace", "ECS/ContainerInsights", "-d", "ClusterName=default", "-d", "ServiceName=shop"];
@@ -276,7 +279,7 @@ async fn a_controller_that_was_away_gets_the_metrics_that_it_missed() {
             metric_data: vec![datum],
             ..watch::PutMetricDataRequest::default()
         };
-        fleet.api().metrics.put_metric_data(request).await.expect("metrics are taken");
+        fleet.api().metrics.put_metric_data(request).await.expect("the metric data is accepted");
         at
     };
     put(&fleet, 3, 1.0).await;

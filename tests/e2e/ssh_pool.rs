@@ -25,16 +25,20 @@ struct Pool {
 impl Pool {
     async fn start(fleet: &Fleet, sshd: &Path) -> Self {
         let (directory, address) = (fleet.scratch("pool"), fleet.address(HOST));
-        let binaries = binary::path("berth").expect("it is built").with_file_name("").display().to_string();
+        let binaries = binary::path("berth")
+            .expect("the berth binary is built")
+            .with_file_name("")
+            .display()
+            .to_string();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/ssh_pool/machine.sh");
         let mut pool = Self { directory, servers: Vec::new() };
         for name in ["a", "b"] {
-            std::fs::create_dir_all(pool.path(name).join("etc")).expect("create a directory");
+            std::fs::create_dir_all(pool.path(name).join("etc")).expect("the directory is created");
         }
         for key in ["key", "host-key"] {
             let mut generate = Command::new("ssh-keygen");
             command::output(generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(pool.path(key)))
-                .expect("generate a key");
+                .expect("the key is generated");
         }
         pool.write("known", &format!("* {}", pool.read("host-key.pub")));
         pool.write("wrong", &format!("* {}", pool.read("key.pub")));
@@ -42,7 +46,7 @@ impl Pool {
         for (name, port) in [("a", "22"), ("b", "23")] {
             let home = pool.path(name).display().to_string();
             let line = ["unshare", "--mount", "sh", script, &sshd, &home, port, &binaries, engine.address()];
-            pool.servers.push(fleet.spawn_on_host(HOST, &line).expect("start a server"));
+            pool.servers.push(fleet.spawn_on_host(HOST, &line).expect("the SSH server starts"));
         }
         let shared = "kind = 'ssh'
              identity_file = 'key'
@@ -73,12 +77,13 @@ impl Pool {
     /// Loads a fresh driver with no in-memory state, as a newly elected leader would.
     fn driver(&self, name: &str) -> Driver {
         let drivers = Drivers::load(&self.path("drivers.toml")).expect("the configuration is valid");
-        drivers.get(name).expect("it is configured").clone()
+        drivers.get(name).expect("the driver is configured").clone()
     }
 
     async fn set_power(&self, name: &str, is_on: bool) {
         let switch = self.path(name).join("on");
-        if is_on { std::fs::write(switch, "") } else { std::fs::remove_file(switch) }.expect("switch");
+        if is_on { std::fs::write(switch, "") } else { std::fs::remove_file(switch) }
+            .expect("the power switch file is updated");
         until("the server follows its switch", SOON, async || {
             if is_on {
                 self.driver("fixed").list("us").await?;
@@ -98,11 +103,11 @@ impl Pool {
     }
 
     fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.path(name), text).expect("write a file");
+        std::fs::write(self.path(name), text).expect("the file is written");
     }
 
     fn names_in(&self, name: &str) -> Vec<String> {
-        let entries = std::fs::read_dir(self.path(name)).expect("read a directory");
+        let entries = std::fs::read_dir(self.path(name)).expect("the directory is readable");
         entries.flatten().map(|entry| entry.file_name().display().to_string()).collect()
     }
 }

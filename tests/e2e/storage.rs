@@ -36,7 +36,7 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
         .agent_flag("--disk-mib 45000 --reserve-disk-mib 5000")
         .start()
         .await;
-    let instance = fleet.api().instances().await.expect("the API answers").remove(0);
+    let instance = fleet.api().instances().await.expect("the request succeeds").remove(0);
     let disk = |resources: &[ecs::Resource]| {
         resources.iter().find(|resource| resource.name() == "DISK").map(ecs::Resource::integer_value)
     };
@@ -45,7 +45,7 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
 
     let mut tasks = fleet.api().tasks;
     let request = ecs::RunTaskRequest { task_definition: Some("writer".to_owned()), ..Default::default() };
-    let placed = tasks.run_task(request.clone()).await.expect("the API answers").into_inner();
+    let placed = tasks.run_task(request.clone()).await.expect("the request succeeds").into_inner();
     assert_eq!(placed.failures, []);
     let arn = placed.tasks[0].task_arn().to_owned();
     until("it runs", SOON, async || {
@@ -54,22 +54,22 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
         Ok(())
     })
     .await;
-    let instance = fleet.api().instances().await.expect("the API answers").remove(0);
+    let instance = fleet.api().instances().await.expect("the request succeeds").remove(0);
     assert_eq!(disk(&instance.remaining_resources), Some(40_000 - (GIB_OF_A_TASK << 10)));
-    let refused = tasks.run_task(request.clone()).await.expect("the API answers").into_inner();
+    let refused = tasks.run_task(request.clone()).await.expect("the request succeeds").into_inner();
     assert_eq!(refused.failures[0].reason(), "RESOURCE:DISK");
 
-    let container = fleet.containers(0).expect("the engine tells").remove(0);
+    let container = fleet.containers(0).expect("Docker lists the containers").remove(0);
     let take = |gib: i32, file: &str| {
         let line = format!("fallocate -l {gib}G /{file}");
         fleet.engine(0).docker(&["exec", &container.id, "sh", "-c", &line])
     };
-    take(GIB_OF_A_TASK - 1, "within").expect("there is room");
-    let beyond = take(2, "beyond").expect_err("more than its definition says");
+    take(GIB_OF_A_TASK - 1, "within").expect("the file fits within the quota");
+    let beyond = take(2, "beyond").expect_err("the file exceeds the task's ephemeral storage");
     assert!(format!("{beyond:#}").contains(refusal), "{beyond:#}");
 
     let stop = ecs::StopTaskRequest { task: Some(arn), ..Default::default() };
-    tasks.stop_task(stop).await.expect("the API answers");
+    tasks.stop_task(stop).await.expect("the request succeeds");
     until("its disk is for others", SOON, async || {
         let placed = fleet.api().tasks.run_task(request.clone()).await?.into_inner();
         ensure!(placed.failures.is_empty(), "{:?}", placed.failures);
@@ -82,7 +82,12 @@ async fn held_to_their_disk(quotas: Quotas, refusal: &str) {
 async fn register(fleet: &Fleet) {
     let ephemeral_storage = Some(ecs::EphemeralStorage { size_in_gib: Some(GIB_OF_A_TASK) });
     let request = ecs::RegisterTaskDefinitionRequest { ephemeral_storage, ..sleeper("writer") };
-    fleet.api().task_definitions.register_task_definition(request).await.expect("registered");
+    fleet
+        .api()
+        .task_definitions
+        .register_task_definition(request)
+        .await
+        .expect("the task definition is registered");
 }
 
 /// Returns a task definition whose container only sleeps, so that a test can run commands in it.
@@ -131,9 +136,9 @@ async fn tasks_share_a_file_system_of_efs_that_an_nfs_server_stands_for() {
     if !require_nfs() || !require_docker() || !require_shell_image() {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
-    std::fs::create_dir(folder.path().join("inner")).expect("a folder in it");
-    let export = Export::new(folder.path()).expect("it is served");
+    let folder = tempfile::tempdir().expect("a temporary directory can be created");
+    std::fs::create_dir(folder.path().join("inner")).expect("the subdirectory is created");
+    let export = Export::new(folder.path()).expect("the directory is exported");
     let known = format!("--file-system fs-1={} --container-cleanup-wait 1s", export.name());
     let fleet = Fleet::builder().controllers(1).agents(1).agent_flag(&known).start().await;
     let mut definition = sleeper("sharer");
@@ -151,10 +156,15 @@ async fn tasks_share_a_file_system_of_efs_that_an_nfs_server_stands_for() {
         container_path: Some("/shared".to_owned()),
         ..Default::default()
     }];
-    fleet.api().task_definitions.register_task_definition(definition).await.expect("registered");
+    fleet
+        .api()
+        .task_definitions
+        .register_task_definition(definition)
+        .await
+        .expect("the task definition is registered");
     let mut tasks = Vec::new();
     for _ in 0..2 {
-        tasks.push(fleet.start_task_on("sharer", 0).await.expect("started"));
+        tasks.push(fleet.start_task_on("sharer", 0).await.expect("the task starts"));
     }
     until("both run", SOON, async || {
         for task in fleet.api().describe_tasks(tasks.clone()).await? {
@@ -165,18 +175,24 @@ async fn tasks_share_a_file_system_of_efs_that_an_nfs_server_stands_for() {
     })
     .await;
 
-    let containers = fleet.containers(0).expect("the engine tells");
+    let containers = fleet.containers(0).expect("Docker lists the containers");
     let run = |at: usize, line: &str| {
-        fleet.engine(0).docker(&["exec", &containers[at].id, "sh", "-c", line]).expect("it runs")
+        fleet
+            .engine(0)
+            .docker(&["exec", &containers[at].id, "sh", "-c", line])
+            .expect("the command succeeds in the container")
     };
     run(0, "echo from the first > /shared/letter");
     assert_eq!(run(1, "cat /shared/letter"), "from the first\n");
     let on_server = folder.path().join("inner/letter");
-    assert_eq!(std::fs::read_to_string(&on_server).expect("it is on the server"), "from the first\n");
+    assert_eq!(
+        std::fs::read_to_string(&on_server).expect("the file is on the NFS server"),
+        "from the first\n"
+    );
 
     for task in tasks {
         let request = ecs::StopTaskRequest { task: Some(task), ..Default::default() };
-        fleet.api().tasks.stop_task(request).await.expect("it is known");
+        fleet.api().tasks.stop_task(request).await.expect("the task exists");
     }
     until("nothing is mounted any more", SOON, async || {
         let mounts = std::fs::read_to_string("/proc/mounts")?;

@@ -52,7 +52,7 @@ while True:
 
 /// Starts a task and waits until both its applications listen, which is after RUNNING. Also returns its address.
 async fn start(fleet: &Fleet, agent: usize, groups: &[&str]) -> (ecs::Task, String) {
-    let arn = fleet.start_addressed("net", agent, groups).await.expect("start");
+    let arn = fleet.start_addressed("net", agent, groups).await.expect("the task starts");
     let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
     let listens = |port: u16| get(fleet, &task, &format!("http://127.0.0.1:{port}/healthz"));
     until("both applications listen", SOON, async || listens(8080).and_then(|_| listens(8081))).await;
@@ -71,12 +71,12 @@ fn get(fleet: &Fleet, from: &ecs::Task, url: &str) -> Result<String> {
 /// Returns the links, nftables tables and iptables rules that exist for tasks on the agent's host, one per line.
 fn traces(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
-    let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("list links");
+    let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("ip lists the links");
     let links: Vec<&str> =
         links.lines().filter(|line| line.contains(": berth") && !line.contains("berth-")).collect();
-    let tables = fleet.on_host(host, &["nft", "list", "tables"]).expect("list tables");
+    let tables = fleet.on_host(host, &["nft", "list", "tables"]).expect("nft lists the tables");
     let tables: Vec<&str> = tables.lines().filter(|line| line.ends_with(" berth")).collect();
-    let rules = fleet.on_host(host, &["iptables", "-S"]).expect("list rules");
+    let rules = fleet.on_host(host, &["iptables", "-S"]).expect("iptables lists the rules");
     let rules: Vec<&str> =
         rules.lines().filter(|line| line.contains("berth") && !line.contains("berth-endpoint")).collect();
     [links, tables, rules].concat().join("\n")
@@ -84,13 +84,13 @@ fn traces(fleet: &Fleet, agent: usize) -> String {
 
 async fn stop(fleet: &Fleet, task: &ecs::Task) {
     let request = ecs::StopTaskRequest { task: task.task_arn.clone(), ..Default::default() };
-    fleet.api().tasks.stop_task(request).await.expect("stop");
+    fleet.api().tasks.stop_task(request).await.expect("the stop request succeeds");
 }
 
 /// Starts a fleet of two hosts with one task each. Returns the fleet, and each task with its address.
 async fn two_hosts() -> (Fleet, [(ecs::Task, String); 2]) {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
-    fleet.register_addressed("net", &[]).await.expect("register");
+    fleet.register_addressed("net", &[]).await.expect("the task definition is registered");
     let tasks = [start(&fleet, 0, &[]).await, start(&fleet, 1, &[]).await];
     (fleet, tasks)
 }
@@ -129,22 +129,22 @@ async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
     let host = Member::Agent(0);
     let ask = |path: &str| {
         let url = format!("http://{address}:8080{path}");
-        fleet.on_host(host, &["curl", "--silent", "--fail", "--max-time", "5", &url]).expect("answered")
+        fleet.on_host(host, &["curl", "--silent", "--fail", "--max-time", "5", &url]).expect("a response")
     };
     assert!(ask("/").contains(&format!("hostname=ip-{}", address.replace('.', "-"))), "{}", ask("/"));
     assert!(ask("/ask?at=NEIGHBOUR&path=").contains("revision=second"), "localhost is the task's");
-    let metadata = metadata(&fleet, 0, &address).expect("answered");
+    let metadata = metadata(&fleet, 0, &address).expect("the metadata endpoint responds");
     let kinds: Vec<&str> =
         metadata["Containers"].as_array().unwrap().iter().filter_map(|it| it["Type"].as_str()).collect();
     assert_eq!(kinds, ["NORMAL", "NORMAL", "CNI_PAUSE"]);
     assert_eq!(metadata["Containers"][0]["Networks"][0]["IPv4Addresses"][0], address.as_str());
     // Version 2 of the metadata endpoint identifies the calling task by its source address.
-    let whole = get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("answered");
+    let whole = get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("a response");
     assert!(whole.contains(task.task_arn()), "{whole}");
     let stats = format!("http://169.254.170.2/v2/stats/{}", task.containers[0].runtime_id());
-    assert!(get(&fleet, &task, &stats).expect("answered").contains("memory_stats"));
+    assert!(get(&fleet, &task, &stats).expect("a response").contains("memory_stats"));
     let hardware = fleet.in_task(&task, &["ip", "-o", "link", "show", "eth0"]).unwrap();
-    assert!(hardware.contains(detail("macAddress").expect("told")), "{hardware}");
+    assert!(hardware.contains(detail("macAddress").expect("the attachment has a MAC address")), "{hardware}");
 
     stop(&fleet, &task).await;
     stop(&fleet, &other).await;
@@ -168,11 +168,11 @@ async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
 /// Asserts that two tasks can ping and connect to each other, and see each other's real address (no NAT).
 fn reach_each_other(fleet: &Fleet, one: (&ecs::Task, &str), other: (&ecs::Task, &str)) {
     for ((from, own), (to, address)) in [(one, other), (other, one)] {
-        echo(fleet, from, address, "56").expect("an echo");
+        echo(fleet, from, address, "56").expect("the ping gets a reply");
         let seen = std::thread::scope(|scope| {
             let listening = scope.spawn(|| fleet.in_task(to, &["python3", "-c", LISTEN]));
-            let seen = fleet.in_task(from, &["python3", "-c", CONNECT, address]).expect("connected");
-            listening.join().expect("no panic").expect("listened");
+            let seen = fleet.in_task(from, &["python3", "-c", CONNECT, address]).expect("it connects");
+            listening.join().expect("the listener thread does not panic").expect("the listener succeeds");
             seen
         });
         assert_eq!(seen.trim(), own, "no address is translated");
@@ -377,12 +377,12 @@ async fn a_host_that_lost_its_power_begins_anew_with_the_same_block() {
 /// Returns the links, routes, nftables tables and iptables rules that Berth created on the agent's host.
 fn left_on_host(fleet: &Fleet, agent: usize) -> String {
     let host = Member::Agent(agent);
-    let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("list links");
+    let links = fleet.on_host(host, &["ip", "-o", "link"]).expect("ip lists the links");
     let links = links.lines().filter(|line| line.contains(": berth"));
-    let routes = fleet.on_host(host, &["ip", "route", "show", "proto", "190"]).expect("list routes");
-    let tables = fleet.on_host(host, &["nft", "list", "tables"]).expect("list tables");
+    let routes = fleet.on_host(host, &["ip", "route", "show", "proto", "190"]).expect("ip lists the routes");
+    let tables = fleet.on_host(host, &["nft", "list", "tables"]).expect("nft lists the tables");
     let tables = tables.lines().filter(|line| line.contains("berth"));
-    let rules = fleet.on_host(host, &["iptables", "-S"]).expect("list rules");
+    let rules = fleet.on_host(host, &["iptables", "-S"]).expect("iptables lists the rules");
     let rules = rules.lines().filter(|line| line.contains("berth"));
     links.chain(routes.lines()).chain(tables).chain(rules).collect::<Vec<_>>().join("\n")
 }

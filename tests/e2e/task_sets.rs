@@ -22,8 +22,8 @@ async fn make(fleet: &Fleet, task_definition: &str, share: f64) -> String {
         scale: percent(share),
         ..Default::default()
     };
-    let reply = fleet.api().task_sets.create_task_set(request).await.expect("CreateTaskSet");
-    reply.into_inner().task_set.expect("what was made").task_set_arn().to_owned()
+    let reply = fleet.api().task_sets.create_task_set(request).await.expect("CreateTaskSet succeeds");
+    reply.into_inner().task_set.expect("the response has the task set").task_set_arn().to_owned()
 }
 
 async fn scale(fleet: &Fleet, task_set: &str, share: f64) {
@@ -33,7 +33,7 @@ async fn scale(fleet: &Fleet, task_set: &str, share: f64) {
         task_set: Some(task_set.to_owned()),
         scale: percent(share),
     };
-    fleet.api().task_sets.update_task_set(request).await.expect("UpdateTaskSet");
+    fleet.api().task_sets.update_task_set(request).await.expect("UpdateTaskSet succeeds");
 }
 
 async fn describe(fleet: &Fleet, task_set: &str) -> Result<ecs::TaskSet> {

@@ -31,10 +31,13 @@ fn container(name: &str, script: &str) -> Value {
 }
 
 async fn register(fleet: &Fleet, definition: &Value) {
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), definition.to_string()).expect("it is written");
-    let path = file.path().to_str().expect("a path in UTF-8");
-    fleet.berth(&["task-definition", "register", "-f", path]).await.expect("registered");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
+    std::fs::write(file.path(), definition.to_string()).expect("the file is written");
+    let path = file.path().to_str().expect("the path is UTF-8");
+    fleet
+        .berth(&["task-definition", "register", "-f", path])
+        .await
+        .expect("the task definition is registered");
 }
 
 async fn describe(fleet: &Fleet, arn: &str) -> Result<ecs::Task> {
@@ -51,7 +54,7 @@ async fn wait_for(fleet: &Fleet, arn: &str, status: &str) -> ecs::Task {
 }
 
 async fn start(fleet: &Fleet, family: &str) -> ecs::Task {
-    let arn = fleet.start_task_on(family, 0).await.expect("start");
+    let arn = fleet.start_task_on(family, 0).await.expect("the task starts");
     wait_for(fleet, &arn, "RUNNING").await
 }
 
@@ -110,7 +113,9 @@ async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
     })
     .await;
     let stopped = wait_for(&fleet, task.task_arn(), "STOPPED").await;
-    let container = |name: &str| stopped.containers.iter().find(|one| one.name() == name).expect("it is one");
+    let container = |name: &str| {
+        stopped.containers.iter().find(|one| one.name() == name).expect("the task has this container")
+    };
     let wanter = container("wanter");
     assert_eq!(wanter.reason(), "OutOfMemoryError: Container killed due to memory usage");
     assert_eq!(wanter.exit_code, Some(137));
@@ -145,7 +150,8 @@ async fn containers_share_processes_and_memory_whatever_their_network_is() {
         });
         register(&fleet, &definition).await;
         let task = start(&fleet, mode).await;
-        let look = task.containers.iter().find(|one| one.name() == "look").expect("it is one");
+        let look =
+            task.containers.iter().find(|one| one.name() == "look").expect("the task has this container");
         until("it sees the other", SOON, async || {
             let printed = fleet.engine(0).docker(&["logs", look.runtime_id()])?;
             ensure!(printed == "mine\nsleep 4711\n", "{mode}: {printed}");
@@ -154,7 +160,11 @@ async fn containers_share_processes_and_memory_whatever_their_network_is() {
         .await;
         let network =
             fleet.engine(0).docker(&["inspect", "-f", "{{.HostConfig.NetworkMode}}", look.runtime_id()]);
-        assert_eq!(network.expect("it is there").trim(), mode, "the network is as if nothing was shared");
+        assert_eq!(
+            network.expect("the container exists").trim(),
+            mode,
+            "the network is as if nothing was shared"
+        );
         tasks.push(task);
     }
 
@@ -162,11 +172,11 @@ async fn containers_share_processes_and_memory_whatever_their_network_is() {
     // exits.
     restart_agent(&mut fleet, |_| ()).await;
     let pause_of = |task: &ecs::Task| format!("berth.pause={}", id_of(task.task_arn()));
-    let pause = fleet.engine(0).running(&pause_of(&tasks[0])).expect("listed").remove(0);
-    fleet.engine(0).kill(&pause.id).expect("it ran");
+    let pause = fleet.engine(0).running(&pause_of(&tasks[0])).expect("Docker lists the containers").remove(0);
+    fleet.engine(0).kill(&pause.id).expect("the pause container is running");
     for task in &tasks[1..] {
         let request = ecs::StopTaskRequest { task: task.task_arn.clone(), ..Default::default() };
-        fleet.api().tasks.stop_task(request).await.expect("stop");
+        fleet.api().tasks.stop_task(request).await.expect("the stop request succeeds");
     }
     for task in &tasks {
         wait_for(&fleet, task.task_arn(), "STOPPED").await;

@@ -59,10 +59,10 @@ async fn run(fleet: &Fleet, count: usize) -> Vec<String> {
     while started.len() < count {
         let request = ecs::RunTaskRequest {
             task_definition: Some("trace".to_owned()),
-            count: Some(i32::try_from(RUN_MAX.min(count - started.len())).expect("a few")),
+            count: Some(i32::try_from(RUN_MAX.min(count - started.len())).expect("the count is small")),
             ..Default::default()
         };
-        let reply = fleet.api().tasks.run_task(request).await.expect("there is room").into_inner();
+        let reply = fleet.api().tasks.run_task(request).await.expect("RunTask succeeds").into_inner();
         assert!(reply.failures.is_empty(), "{:?}", reply.failures);
         started.extend(reply.tasks.iter().map(|task| task.task_arn().to_owned()));
     }
@@ -84,7 +84,7 @@ async fn wait_for(fleet: &Fleet, tasks: &[String], status: &str) {
 async fn stop(fleet: &Fleet, tasks: &[String]) {
     for task in tasks {
         let request = ecs::StopTaskRequest { task: Some(task.clone()), ..Default::default() };
-        fleet.api().tasks.stop_task(request).await.expect("it is known");
+        fleet.api().tasks.stop_task(request).await.expect("the task exists");
     }
 }
 
@@ -111,8 +111,13 @@ async fn nothing_of_200_tasks_is_left_though_the_agent_was_killed_among_them() {
         .agent_flag("--container-cleanup-wait=1s")
         .start()
         .await;
-    fleet.berth(&["parameter", "put", "key", "value"]).await.expect("it is kept");
-    fleet.api().task_definitions.register_task_definition(definition()).await.expect("register");
+    fleet.berth(&["parameter", "put", "key", "value"]).await.expect("the parameter is stored");
+    fleet
+        .api()
+        .task_definitions
+        .register_task_definition(definition())
+        .await
+        .expect("the task definition is registered");
     // Run one task first, so that the baseline includes the resources that Docker and the agent create once, on first
     // use.
     let first = run(&fleet, 1).await;

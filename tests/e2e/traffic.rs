@@ -50,18 +50,21 @@ async fn an_address_is_elsewhere_soon_after_its_host_is_lost() {
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().simulated().controller_flag(&pool);
     let mut fleet = fleet.start().await;
     let proxies = [
-        fleet.start_proxy_beside(0).await.expect("a proxy"),
-        fleet.start_proxy_beside(1).await.expect("one"),
+        fleet.start_proxy_beside(0).await.expect("the proxy starts"),
+        fleet.start_proxy_beside(1).await.expect("the proxy starts"),
     ];
-    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
-    let address = fleet.balancer_address("shop").await.expect("it has one");
+    let (port, group) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let address = fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP");
     let [first, second, third, _] = address.octets();
     let here = format!("{first}.{second}.{third}.1");
-    fleet.register_target(&group, &here, serve().expect("a server")).await.expect("registered");
+    fleet
+        .register_target(&group, &here, serve().expect("the server starts"))
+        .await
+        .expect("the target is registered");
     let at = SocketAddr::from((address, port));
     until("it answers at its address", SOON, async || answers(at)).await;
     let has_it = |proxy: &Daemon| proxy.log().contains("acquired a virtual IP");
-    let holder = proxies.iter().position(has_it).expect("one of them has it");
+    let holder = proxies.iter().position(has_it).expect("one proxy holds the virtual IP");
     assert!(!has_it(&proxies[1 - holder]), "only one of them has it");
     fleet.allow_disturbance();
     fleet.power_off(Member::Agent(holder));
@@ -79,11 +82,12 @@ async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() 
     let pool = format!("--traffic-addresses {NETWORK}.200/31");
     let fleet = Fleet::builder().controllers(1).agents(3).on_hosts().simulated().controller_flag(&pool);
     let mut fleet = fleet.start().await;
-    let (port, _) = fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
-    let address = fleet.balancer_address("shop").await.expect("it has one").to_string();
+    let (port, _) = fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let address =
+        fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP").to_string();
     let mut proxies = Vec::new();
     for host in 0..3 {
-        proxies.push(fleet.start_proxy_beside(host).await.expect("a proxy"));
+        proxies.push(fleet.start_proxy_beside(host).await.expect("the proxy starts"));
         until("the proxy listens", SOON, async || {
             let sockets = fleet.on_host(Member::Agent(host), &["ss", "-ltn"])?;
             ensure!(sockets.contains(&format!(":{port} ")), "{sockets}");
@@ -92,8 +96,12 @@ async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() 
         .await;
     }
     let only_holder = |fleet: &Fleet, except: Option<usize>| -> Result<usize> {
-        let has_it =
-            |host| fleet.on_host(Member::Agent(host), &["ip", "address"]).expect("listed").contains(&address);
+        let has_it = |host| {
+            fleet
+                .on_host(Member::Agent(host), &["ip", "address"])
+                .expect("ip lists the addresses")
+                .contains(&address)
+        };
         let holders: Vec<usize> = (0..3).filter(|host| Some(*host) != except && has_it(*host)).collect();
         ensure!(holders.len() == 1, "held by {holders:?}");
         Ok(holders[0])
@@ -129,17 +137,23 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
     let pool = format!("--traffic-addresses {NETWORK}.200/31");
     let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().simulated().controller_flag(&pool);
     let fleet = fleet.start().await;
-    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
-    fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
-    let address = fleet.balancer_address("shop").await.expect("it has one").to_string();
-    let has_it = || fleet.on_host(Member::Agent(0), &["ip", "address"]).expect("listed").contains(&address);
+    let proxy = fleet.start_proxy_beside(0).await.expect("the proxy starts");
+    fleet.make_balancer_for("shop", "ip").await.expect("the load balancer is created");
+    let address =
+        fleet.balancer_address("shop").await.expect("the load balancer has a virtual IP").to_string();
+    let has_it = || {
+        fleet
+            .on_host(Member::Agent(0), &["ip", "address"])
+            .expect("ip lists the addresses")
+            .contains(&address)
+    };
     let logged = |text: &str| {
         ensure!(proxy.log().contains(text), "{}", proxy.log_tail());
         Ok(())
     };
     until("the proxy acquires the address", SOON, async || logged("acquired a virtual IP")).await;
     assert!(has_it());
-    fleet.on_host(Member::Agent(1), &["python3", "-c", CLAIM, &address]).expect("sent");
+    fleet.on_host(Member::Agent(1), &["python3", "-c", CLAIM, &address]).expect("the ARP claim is sent");
     until("the proxy releases it", SOON, async || logged("no longer holding")).await;
     assert!(!has_it(), "it is removed without waiting for its lifetime to end");
     drop(proxy);
@@ -149,13 +163,16 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_while_a_service_rolls_its_host_is_drained_and_the_leader_dies() {
     let mut fleet = Fleet::builder().agents(2).start().await;
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
-    fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("register");
-    let (at, calls) = fleet.open("shop", 1).await.expect("a service that answers");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
+    fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("the task definition is registered");
+    let (at, calls) = fleet.open("shop", 1).await.expect("the service responds through its load balancer");
     let clients = Client::of_each_kind(at, &calls);
     for revision in ["1", "2", "3"] {
-        fleet.register("shop", "2", &[("REVISION", revision)]).await.expect("register");
-        fleet.deploy_newest("shop").await.expect("update");
+        fleet
+            .register("shop", "2", &[("REVISION", revision)])
+            .await
+            .expect("the task definition is registered");
+        fleet.deploy_newest("shop").await.expect("the service is updated");
         if revision == "2" {
             let leader = fleet.leader().await;
             fleet.allow_disturbance();
@@ -172,9 +189,12 @@ async fn no_request_fails_while_a_service_rolls_its_host_is_drained_and_the_lead
         })
         .await;
     }
-    let task = fleet.running("shop", 1).await.expect("one").remove(0);
-    let host = fleet.agent_of(&task).expect("its host");
-    fleet.set_instance_status(host, ContainerInstanceStatus::Draining).await.expect("draining");
+    let task = fleet.running("shop", 1).await.expect("one task is running").remove(0);
+    let host = fleet.agent_of(&task).expect("the task is on a known host");
+    fleet
+        .set_instance_status(host, ContainerInstanceStatus::Draining)
+        .await
+        .expect("the instance is set to DRAINING");
     until("another host has it", LATER, async || {
         let task = fleet.running("shop", 1).await?.remove(0);
         ensure!(fleet.agent_of(&task)? != host, "it is where it was");
@@ -240,8 +260,9 @@ async fn large_balancer(fleet: &Fleet, name: &str) -> Result<(Option<String>, u1
 async fn a_routing_table_over_four_mebibytes_is_served_and_updated() {
     let fleet = Fleet::builder().controllers(1).agents(0).simulated().start().await;
     let [first, second, third] = ["a", "b", "c"].map(|name| Box::pin(large_balancer(&fleet, name)));
-    let ((listener_arn, port), ..) = tokio::try_join!(first, second, third).expect("load balancers");
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let ((listener_arn, port), ..) =
+        tokio::try_join!(first, second, third).expect("the load balancers are created");
+    let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     let serves = async |text: &str| {
         let body = http::get(SocketAddr::from(([127, 0, 0, 1], port)), "/").await?;
         ensure!(body == text, "{body}");
@@ -250,9 +271,11 @@ async fn a_routing_table_over_four_mebibytes_is_served_and_updated() {
     until("it serves the table", SOON, async || serves("old").await).await;
     let request =
         elb::ModifyListenerRequest { listener_arn, default_actions: page("new"), ..Default::default() };
-    fleet.api().listeners.modify_listener(request).await.expect("modified");
+    fleet.api().listeners.modify_listener(request).await.expect("the listener is modified");
     until("it serves the change", SOON, async || serves("new").await).await;
-    let cached = std::fs::metadata(fleet.scratch("proxy").join("data/routes")).expect("a cache").len();
+    let cached = std::fs::metadata(fleet.scratch("proxy").join("data/routes"))
+        .expect("the proxy has cached its routes")
+        .len();
     assert!(cached > 4 << 20, "{cached}");
     drop(proxy);
     fleet.finish().await;

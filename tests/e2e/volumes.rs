@@ -183,7 +183,9 @@ async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen()
 fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let archive = volume_archive::copy(&backup[..backup.len() - TRAILER_BYTES], &mut bytes);
-    bytes.extend(Trailer { archive: archive.expect("it is in memory"), tree: Some([1; 32]) }.to_bytes());
+    bytes.extend(
+        Trailer { archive: archive.expect("the archive is in memory"), tree: Some([1; 32]) }.to_bytes(),
+    );
     bytes
 }
 
@@ -206,7 +208,7 @@ async fn send(fleet: &Fleet, arguments: &[&str], request: Value) {
 /// output.
 async fn shell(fleet: &Fleet, script: &str) -> (usize, String) {
     let task = until("db runs", LATER, async || fleet.running("db", 1).await).await.remove(0);
-    let agent = fleet.agent_of(&task).expect("it is placed");
+    let agent = fleet.agent_of(&task).expect("the task is on a known host");
     let output = fleet.engine(agent).docker(&["exec", task.containers[0].runtime_id(), "sh", "-c", script]);
     (agent, output.expect("the script succeeds"))
 }

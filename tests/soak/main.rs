@@ -43,8 +43,8 @@ async fn main() -> ExitCode {
         .limit(length + LAST_ROUND)
         .start()
         .await;
-    fleet.register("web", "1", &[]).await.expect("register a task definition");
-    fleet.create_service(&ServiceSpec::new("web", FEW)).await.expect("create a service");
+    fleet.register("web", "1", &[]).await.expect("the task definition is registered");
+    fleet.create_service(&ServiceSpec::new("web", FEW)).await.expect("the service is created");
     let mut samples = Vec::new();
     while Instant::now() < end {
         Box::pin(churn(&mut fleet, samples.len())).await;
@@ -64,8 +64,11 @@ async fn main() -> ExitCode {
 /// settle after each step.
 async fn churn(fleet: &mut Fleet, round: usize) {
     settle(fleet, MANY).await;
-    fleet.register("web", "1", &[("ROUND", &round.to_string())]).await.expect("register a task definition");
-    fleet.deploy_newest("web").await.expect("deploy");
+    fleet
+        .register("web", "1", &[("ROUND", &round.to_string())])
+        .await
+        .expect("the task definition is registered");
+    fleet.deploy_newest("web").await.expect("the service is updated");
     let victim = Member::Controller(round % fleet.controllers());
     fleet.kill(victim);
     until("the deployment ends without it", DEADLINE, async || is_settled(fleet, MANY).await).await;

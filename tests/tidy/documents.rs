@@ -43,7 +43,8 @@ fn every_decision_is_in_the_index() {
 fn every_link_to_a_file_leads_somewhere() {
     let mut objections = Vec::new();
     for document in documents() {
-        let folder = root().join(&document.path).parent().map(Path::to_owned).expect("a file is in a folder");
+        let folder =
+            root().join(&document.path).parent().map(Path::to_owned).expect("a file has a parent directory");
         for link in links(&document.text) {
             let file = link.split('#').next().unwrap_or_default();
             if !file.is_empty()

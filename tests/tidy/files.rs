@@ -18,7 +18,7 @@ pub(crate) struct SourceFile {
 /// Returns the root directory of the repository.
 pub(crate) fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.parent().expect("the package is a folder of the workspace").to_owned()
+    package.parent().expect("the crate's directory has a parent").to_owned()
 }
 
 /// Returns every text file that Git tracks or does not ignore.

@@ -114,7 +114,7 @@ fn segments(name: &str) -> Vec<String> {
             segments.push(String::new());
         }
         if char != '_' {
-            segments.last_mut().expect("never empty").extend(char.to_lowercase());
+            segments.last_mut().expect("the list starts with one segment").extend(char.to_lowercase());
         }
         previous_lower = char.is_lowercase() || char.is_ascii_digit();
     }

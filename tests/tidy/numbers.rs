@@ -31,7 +31,7 @@ fn no_number_of_the_wire_is_used_twice() {
     let mut objections = changes(&schema, &locked);
     if objections.is_empty() && std::env::var_os("BERTH_UPDATE_PROTO_LOCK").is_some() {
         let all = locked.into_iter().chain(schema.numbers).collect();
-        std::fs::write(lock_path(), render(&all)).expect("write the lock");
+        std::fs::write(lock_path(), render(&all)).expect("the lock file is writable");
         return;
     }
     let new = schema.numbers.iter().filter(|(key, _)| !locked.contains_key(key));
@@ -76,8 +76,8 @@ fn render(numbers: &Numbers) -> String {
 
 impl Schema {
     fn compiled_in() -> Self {
-        let pool =
-            DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the schema was compiled before");
+        let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET)
+            .expect("the compiled-in descriptor set is valid");
         let mut schema = Self::default();
         for message in pool.all_messages().filter(|message| message.full_name().starts_with("berth.")) {
             let kind = message.full_name().to_owned();

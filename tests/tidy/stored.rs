@@ -27,13 +27,13 @@ fn stored_names_are_locked_with_their_levels() {
     let names: Names = files.iter().filter(is_model).flat_map(stored_names).collect();
     let level = known_level(&files);
     let path = root().join("tests/tidy/stored.lock");
-    let mut locked = parse(&std::fs::read_to_string(&path).expect("it is checked in"));
+    let mut locked = parse(&std::fs::read_to_string(&path).expect("stored.lock is checked in"));
     let mut objections = changes(&names, &locked, level);
     let new: Vec<Name> = names.into_keys().filter(|name| !locked.contains_key(name)).collect();
     if objections.is_empty() && std::env::var_os("BERTH_UPDATE_STORED_LOCK").is_some() {
         locked.extend(new.into_iter().map(|name| (name, level)));
         let lines = locked.iter().map(|((owner, name), level)| format!("{owner} {name} {level}\n"));
-        return std::fs::write(path, lines.collect::<String>()).expect("write the lock");
+        return std::fs::write(path, lines.collect::<String>()).expect("the lock file is writable");
     }
     objections.extend(new.iter().map(|(owner, name)| {
         format!("{owner} {name} is new: make `Command::level` {level} where it is used, and run `make stored-lock`")
@@ -72,7 +72,8 @@ fn parse(lock: &str) -> BTreeMap<Name, u32> {
 }
 
 fn known_level(files: &[SourceFile]) -> u32 {
-    let file = files.iter().find(|file| file.path == "model/src/level.rs").expect("the model has levels");
+    let file =
+        files.iter().find(|file| file.path == "model/src/level.rs").expect("model/src/level.rs exists");
     let value = file.text.lines().find_map(|line| line.strip_prefix("pub const KNOWN: u32 = "));
     value.and_then(|value| value.trim_end_matches(';').parse().ok()).expect("`KNOWN` is a number")
 }

@@ -120,9 +120,9 @@ fn crates_depend_only_downwards() {
 #[test]
 fn every_crate_has_its_row() {
     let manifest = manifest("");
-    let members = manifest["workspace"]["members"].as_array().expect("a list").iter();
+    let members = manifest["workspace"]["members"].as_array().expect("workspace.members is an array").iter();
     let known: BTreeSet<_> = WORKSPACE.map(|(folder, _)| folder).into();
-    let members = members.map(|member| member.as_str().expect("a folder"));
+    let members = members.map(|member| member.as_str().expect("a workspace member is a string"));
     let objections: Vec<_> = members.filter(|member| !known.contains(member)).map(str::to_owned).collect();
     assert_clean("a new crate needs a wall that a module cannot give: name it in the table", &objections);
 }

@@ -30,7 +30,9 @@ use crate::SOON;
 
 fn signer(fleet: &Fleet, host: &str, component: Component) -> Signer {
     let identity = fleet.scratch(host).join(component.name()).with_extension("json");
-    Credential::open(component, &identity, "".as_ref(), Clock::system()).expect("the CLI wrote it").signer()
+    Credential::open(component, &identity, "".as_ref(), Clock::system())
+        .expect("the CLI wrote the credential file")
+        .signer()
 }
 
 type Session = Streaming<wire::ControllerMessage>;
@@ -54,7 +56,7 @@ async fn assert_ends(mut session: Session) {
 
 #[track_caller]
 fn assert_denied<T>(result: Result<T, Status>) {
-    let status = result.map(drop).expect_err("it is rejected");
+    let status = result.map(drop).expect_err("the request is rejected");
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
 }
 

@@ -46,9 +46,9 @@ fn encrypted() -> Builder {
 /// and the number of packets that contain the request in plain text.
 fn eavesdrop(fleet: &Fleet, from: &ecs::Task, address: &str, link: &str) -> (u32, u32) {
     let line = ["python3", "-c", EAVESDROP, address, link, PORT];
-    let printed = fleet.in_task(from, &line).expect("answered");
-    let (sealed, readable) = printed.trim().split_once(' ').expect("two figures");
-    (sealed.parse().expect("a figure"), readable.parse().expect("a figure"))
+    let printed = fleet.in_task(from, &line).expect("the capture script succeeds");
+    let (sealed, readable) = printed.trim().split_once(' ').expect("the script prints two numbers");
+    (sealed.parse().expect("the count is a number"), readable.parse().expect("the count is a number"))
 }
 
 fn public_key(fleet: &Fleet, agent: usize) -> Result<String> {

@@ -43,18 +43,21 @@ async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
         network_configuration: Some(network()),
         ..Default::default()
     };
-    let reply = fleet.api().tasks.run_task(request).await.expect("run").into_inner();
-    let arn = reply.tasks.first().expect("placed").task_arn();
+    let reply = fleet.api().tasks.run_task(request).await.expect("RunTask succeeds").into_inner();
+    let arn = reply.tasks.first().expect("the task is placed").task_arn();
     let (task, address) = until("it runs", SOON, async || fleet.addressed(arn).await).await;
     assert_eq!((task.launch_type(), task.platform_version()), (ecs::LaunchType::Fargate, "1.4.0"));
     assert_eq!(task.container_instance_arn, None, "its host is nobody's business");
 
     let (beside, beside_address) = start(&fleet, 0, &[]).await;
-    get(&fleet, &task, &format!("http://{beside_address}:8080/healthz")).expect("others are reached");
-    get(&fleet, &beside, &format!("http://{address}:8080/healthz")).expect("and reach it");
-    let metadata = get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("it has its endpoint");
+    get(&fleet, &task, &format!("http://{beside_address}:8080/healthz"))
+        .expect("the Fargate task reaches other tasks");
+    get(&fleet, &beside, &format!("http://{address}:8080/healthz"))
+        .expect("other tasks reach the Fargate task");
+    let metadata =
+        get(&fleet, &task, "http://169.254.170.2/v2/metadata").expect("the metadata endpoint responds");
     assert!(metadata.contains(arn) && metadata.contains("FARGATE"), "{metadata}");
-    let told = get(&fleet, &task, "http://127.0.0.1:8080/").expect("it answers");
+    let told = get(&fleet, &task, "http://127.0.0.1:8080/").expect("the application responds");
     assert!(told.contains("AWS_EXECUTION_ENV=AWS_ECS_FARGATE"), "{told}");
     let host = fleet.address(Member::Agent(0));
     echo(&fleet, &beside, &host, "56").expect("other tasks reach their host");
@@ -63,7 +66,7 @@ async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
     // A cluster that runs only Fargate tasks needs no container instances.
     let cluster = Some("elsewhere".to_owned());
     let request = ecs::CreateClusterRequest { cluster_name: cluster.clone(), ..Default::default() };
-    fleet.api().clusters.create_cluster(request).await.expect("made");
+    fleet.api().clusters.create_cluster(request).await.expect("the cluster is created");
     let request = ecs::CreateServiceRequest {
         cluster: cluster.clone(),
         service_name: Some("web".to_owned()),
@@ -73,7 +76,7 @@ async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
         desired_count: Some(1),
         ..Default::default()
     };
-    fleet.api().services.create_service(request).await.expect("made");
+    fleet.api().services.create_service(request).await.expect("the service is created");
     until("it runs on a host of another cluster", SOON, async || {
         let include = vec![ecs::ClusterField::Statistics.into()];
         let request = ecs::DescribeClustersRequest { clusters: vec!["elsewhere".to_owned()], include };
@@ -100,7 +103,12 @@ async fn a_service_is_divided_between_providers_and_leaves_an_owner_who_wants_hi
         capacity_providers: PROVIDERS.map(str::to_owned).to_vec(),
         ..Default::default()
     };
-    fleet.api().capacity_providers.put_cluster_capacity_providers(request).await.expect("put");
+    fleet
+        .api()
+        .capacity_providers
+        .put_cluster_capacity_providers(request)
+        .await
+        .expect("the capacity providers are attached");
     let request = ecs::CreateServiceRequest {
         service_name: Some("web".to_owned()),
         task_definition: Some("fargate".to_owned()),
@@ -109,7 +117,7 @@ async fn a_service_is_divided_between_providers_and_leaves_an_owner_who_wants_hi
         network_configuration: Some(network()),
         ..Default::default()
     };
-    fleet.api().services.create_service(request).await.expect("create");
+    fleet.api().services.create_service(request).await.expect("the service is created");
     let running = async || {
         let tasks = fleet.api().tasks(Some("web")).await?;
         let running: Vec<_> = tasks.into_iter().filter(|task| task.last_status() == "RUNNING").collect();
@@ -121,7 +129,7 @@ async fn a_service_is_divided_between_providers_and_leaves_an_owner_who_wants_hi
     };
     let before = until("four tasks run, one of them on FARGATE", SOON, running).await;
     let before: Vec<String> = before.iter().map(|task| task.task_arn().to_owned()).collect();
-    fleet.berth(&["instance", "interrupt", fleet.instance(0)]).await.expect("interrupted");
+    fleet.berth(&["instance", "interrupt", fleet.instance(0)]).await.expect("the instance is interrupted");
     let stopped = until("those of FARGATE_SPOT have left", SOON, async || {
         let mut tasks = fleet.api().describe_tasks(before.clone()).await?;
         tasks.retain(|task| task.last_status() == "STOPPED");

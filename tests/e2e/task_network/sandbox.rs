@@ -55,21 +55,24 @@ async fn run(fleet: &Fleet) -> (ecs::Task, String) {
         network_configuration: Some(ecs::NetworkConfiguration { awsvpc_configuration: Some(network) }),
         ..Default::default()
     };
-    let reply = fleet.api().tasks.run_task(request).await.expect("run").into_inner();
+    let reply = fleet.api().tasks.run_task(request).await.expect("RunTask succeeds").into_inner();
     assert_eq!(reply.failures, vec![]);
-    let arn = reply.tasks.first().expect("placed").task_arn().to_owned();
+    let arn = reply.tasks.first().expect("the task is placed").task_arn().to_owned();
     until("it runs", SOON, async || fleet.addressed(&arn).await).await
 }
 
 fn short(task: &ecs::Task) -> String {
-    task.task_arn().rsplit('/').next().expect("an id").to_owned()
+    task.task_arn().rsplit('/').next().expect("the ARN ends with an id").to_owned()
 }
 
 async fn register(fleet: &Fleet) {
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, definition()).expect("written");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
+    std::fs::write(&file, definition()).expect("the file is written");
     let path = file.path().display().to_string();
-    fleet.berth(&["task-definition", "register", "-f", &path]).await.expect("registered");
+    fleet
+        .berth(&["task-definition", "register", "-f", &path])
+        .await
+        .expect("the task definition is registered");
 }
 
 /// Asserts what every isolation level guarantees: the task cannot reach its host, see the Docker socket or the host's
@@ -78,9 +81,10 @@ async fn is_apart(fleet: &Fleet, task: &str) {
     let ask = async |script: &str| inside(fleet, task, script).await;
     let host = fleet.address(Member::Agent(0));
     assert!(ask(&format!("wget -T 2 -qO- http://{host}:7402/")).await.is_err(), "its host is out of reach");
-    let sockets = ask("ls /var/run/docker.sock /run/docker.sock 2>/dev/null; echo").await.expect("a list");
+    let sockets =
+        ask("ls /var/run/docker.sock /run/docker.sock 2>/dev/null; echo").await.expect("ls runs in the task");
     assert_eq!(sockets.trim(), "", "the engine's socket is not there");
-    let processes = ask("ps").await.expect("a list");
+    let processes = ask("ps").await.expect("ps runs in the task");
     assert!(!processes.contains("dockerd") && !processes.contains("berth-agent"), "{processes}");
     assert!(ask("mount -t tmpfs none /mnt").await.is_err(), "what needs the host's rights is refused");
 }
@@ -93,10 +97,12 @@ async fn without_a_sandbox_a_task_sees_nothing_of_its_host_and_of_others() {
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     register(&fleet).await;
     let ids = [run(&fleet).await, run(&fleet).await].map(|(task, _)| short(&task));
-    inside(&fleet, &ids[0], "echo mine > /data/own; sleep 500 > /dev/null 2>&1 &").await.expect("written");
+    inside(&fleet, &ids[0], "echo mine > /data/own; sleep 500 > /dev/null 2>&1 &")
+        .await
+        .expect("the script succeeds in the task");
     is_apart(&fleet, &ids[1]).await;
     assert!(inside(&fleet, &ids[1], "cat /data/own").await.is_err(), "files of another task");
-    let processes = inside(&fleet, &ids[1], "ps").await.expect("a list");
+    let processes = inside(&fleet, &ids[1], "ps").await.expect("ps runs in the task");
     assert!(!processes.contains("sleep 500"), "processes of another task: {processes}");
     fleet.finish().await;
 }
@@ -107,7 +113,10 @@ async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts_with_sandboxes().start().await;
-    let described = fleet.berth(&["instance", "describe", fleet.instance(0)]).await.expect("described");
+    let described = fleet
+        .berth(&["instance", "describe", fleet.instance(0)])
+        .await
+        .expect("the instance can be described");
     assert!(
         described.lines().any(|line| line.starts_with("Isolation") && line.ends_with("sandbox")),
         "{described}"
@@ -115,27 +124,31 @@ async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
     fleet
         .berth(&["cluster", "update", "default", "--setting", "berth.isolation=sandbox"])
         .await
-        .expect("set");
+        .expect("the cluster setting is updated");
     register(&fleet).await;
     let (task, address) = run(&fleet).await;
     let id = short(&task);
     let ask = async |script: &str| inside(&fleet, &id, script).await;
 
-    let kernel = ask("cat /proc/version").await.expect("a version");
+    let kernel = ask("cat /proc/version").await.expect("/proc/version is readable");
     assert!(kernel.contains("4.4.0"), "gVisor says so of itself: {kernel}");
-    assert!(ask("cat /data/said").await.expect("a file").contains("together"), "volumes are shared");
+    assert!(
+        ask("cat /data/said").await.expect("the writer's file is readable").contains("together"),
+        "volumes are shared"
+    );
     let local = ask("wget -qO- http://127.0.0.1:8080/healthz && echo reached").await;
     assert!(local.expect("localhost is shared").contains("reached"));
-    let metadata = ask("wget -qO- $ECS_CONTAINER_METADATA_URI_V4/task").await.expect("it has its endpoint");
+    let metadata =
+        ask("wget -qO- $ECS_CONTAINER_METADATA_URI_V4/task").await.expect("the metadata endpoint responds");
     assert!(metadata.contains(task.task_arn()), "{metadata}");
-    let environment = ask("env").await.expect("an environment");
+    let environment = ask("env").await.expect("env runs in the task");
     assert!(!environment.contains("BERTH_SANDBOX"), "{environment}");
     is_apart(&fleet, &id).await;
     // A sandboxed task is reachable from outside at its address, like any other task.
     let url = format!("http://{address}:8080/healthz");
     fleet
         .on_host(Member::Agent(0), &["curl", "--silent", "--fail", "--max-time", "5", &url])
-        .expect("answered");
+        .expect("the task responds");
     let logs = until("its log is there", SOON, async || {
         let logs = fleet.berth(&["logs", &id, "-c", "app"]).await?;
         ensure!(!logs.trim().is_empty(), "nothing yet");
@@ -152,7 +165,8 @@ async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
         Ok(task)
     })
     .await;
-    let app = stopped.containers.iter().find(|one| one.name() == "app").expect("it is there");
+    let app =
+        stopped.containers.iter().find(|one| one.name() == "app").expect("the task has an app container");
     assert_eq!(app.exit_code, Some(137), "{stopped:?}");
     assert!(app.reason().contains("OutOfMemory"), "{stopped:?}");
     fleet.finish().await;

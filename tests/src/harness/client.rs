@@ -67,12 +67,15 @@ impl Client {
     /// If a runtime or a thread cannot be created.
     #[must_use]
     pub fn calls(calls: &Calls) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a Tokio runtime can be built");
         let authority = Certificate::from_pem(&calls.ca_pem);
         let tls = ClientTlsConfig::new().ca_certificate(authority).domain_name(HOST);
         let endpoint =
             Endpoint::from_shared(format!("https://{}", calls.at)).and_then(|it| it.tls_config(tls));
-        let endpoint = endpoint.expect("an address and a certificate");
+        let endpoint = endpoint.expect("the address and the CA certificate are valid");
         let mut channel = None;
         Self::start(move || {
             let channel =

@@ -130,7 +130,7 @@ impl Fleet {
     #[must_use]
     pub fn api(&self) -> Api {
         let up = self.controllers.iter().find(|seat| seat.is_reachable());
-        let up = up.expect("a test keeps one controller");
+        let up = up.expect("at least one controller is reachable");
         up.api.get_or_init(|| Api::at(&up.address, &self.identity)).clone()
     }
 
@@ -150,7 +150,7 @@ impl Fleet {
     #[must_use]
     pub fn aws_address_of(&self, controller: usize) -> String {
         let served = self.controllers[controller].daemon.served("aws");
-        served.expect("a controller that was brought up serves it")
+        served.expect("a ready controller serves the AWS protocols")
     }
 
     /// Returns the access key that controllers use among themselves. It is not authorised for client operations.
@@ -160,7 +160,7 @@ impl Fleet {
     #[must_use]
     pub fn peer_key(&self) -> AccessKey {
         let file = self.dir.join("identity/controller.json");
-        ClusterIdentity::load(&file).expect("`berth init` wrote it").peer_key
+        ClusterIdentity::load(&file).expect("`berth init` wrote controller.json").peer_key
     }
 
     /// Returns the access key that all agents share.
@@ -169,7 +169,9 @@ impl Fleet {
     /// If the agents' identity file cannot be read.
     #[must_use]
     pub fn agent_key(&self) -> AccessKey {
-        AgentIdentity::load(&self.dir.join("identity/agent.json")).expect("`berth init` wrote it").agent_key
+        AgentIdentity::load(&self.dir.join("identity/agent.json"))
+            .expect("`berth init` wrote agent.json")
+            .agent_key
     }
 
     #[must_use]

@@ -279,12 +279,15 @@ impl TestDriver {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"printf %s "$0" | python3 -BSE "$@""#, &request.to_string(), SCRIPT]);
         shell.env("PATH", search_path());
-        command::output(shell.arg(&self.0).arg(action).stdin(Stdio::null())).expect("the test driver acts");
+        command::output(shell.arg(&self.0).arg(action).stdin(Stdio::null()))
+            .expect("the test driver's script succeeds");
     }
 
     fn write(&self, name: &str, text: &str) {
         let (file, new) = (self.0.join(name), self.0.join(format!("new-{name}")));
-        fs::write(&new, text).and_then(|()| fs::rename(&new, file)).expect("the fleet has the test driver");
+        fs::write(&new, text)
+            .and_then(|()| fs::rename(&new, file))
+            .expect("the test driver's directory is writable");
     }
 
     /// Returns the lines of a file in the driver's directory, without a last line that is still incomplete.

@@ -43,7 +43,12 @@ pub struct Layer {
 #[must_use]
 pub fn http_client() -> reqwest::Client {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().expect("an HTTP client")
+    reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .timeout(TIMEOUT)
+        .build()
+        .expect("the HTTP client's settings are valid")
 }
 
 /// Sends a request, and returns the response if it has the expected status. Otherwise returns an error that includes

@@ -114,5 +114,5 @@ impl Drop for Machine {
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a folder")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate's directory has a parent")
 }

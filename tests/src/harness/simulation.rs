@@ -61,17 +61,18 @@ impl Simulation {
     ) -> Self {
         assert!(hosts >= 3, "each of the three zones needs a host");
         let api = fleet.api();
-        let mut workload =
-            Box::pin(Workload::prepare(&api, services, timeout)).await.expect("prepare services");
+        let mut workload = Box::pin(Workload::prepare(&api, services, timeout))
+            .await
+            .expect("the services' dependencies are created");
         progress("load balancers, namespaces, security groups and task definitions are created");
-        let agents = start_agents(&fleet, hosts, timeout).await.expect("start the agents");
+        let agents = start_agents(&fleet, hosts, timeout).await.expect("the agents start");
         let watch = format!("--sim-watch {WATCHED_GROUP}");
         let flags = format!("--sim-count {} --host-name {HOST} {watch}", hosts - 1);
-        let proxies = spawn(&fleet, "proxies", "proxy", &flags).await.expect("start the proxies");
+        let proxies = spawn(&fleet, "proxies", "proxy", &flags).await.expect("the proxies start");
         let flags = format!("--sim-count 1 --host-name {HOST}-{} {watch}", hosts - 1);
-        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("start the last proxy");
+        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("the last proxy starts");
         progress("hosts are registered");
-        Box::pin(workload.create_services(&api, timeout)).await.expect("create services");
+        Box::pin(workload.create_services(&api, timeout)).await.expect("the services are created");
         progress("services are created");
         workload.await_tasks(&api, timeout).await.expect("tasks start");
         progress("tasks are running");

@@ -51,7 +51,7 @@ pub struct Turn {
 
 /// Waits until fewer than the maximum number of tests are running, and returns a permit to run one.
 pub async fn turn() -> Turn {
-    Turn { _permit: TURNS.acquire().await.expect("it is never closed") }
+    Turn { _permit: TURNS.acquire().await.expect("the semaphore is never closed") }
 }
 
 // === impl Slot ===

@@ -204,7 +204,7 @@ impl Builder {
     /// If a process does not start. The fleet's logs are printed.
     pub async fn start(mut self) -> Fleet {
         let turn = turn().await;
-        let mut fleet = self.prepare(turn).await.expect("prepare the fleet");
+        let mut fleet = self.prepare(turn).await.expect("the fleet's hosts and files are set up");
         if let Err(error) = bring_up(&mut fleet, self.controllers, self.agents).await {
             panic!("the fleet does not come up: {error:#}");
         }

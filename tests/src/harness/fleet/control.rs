@@ -50,7 +50,7 @@ impl Fleet {
     /// # Panics
     /// If the directory cannot be removed.
     pub fn lose_disk(&self, member: Member) {
-        std::fs::remove_dir_all(self.data_dir(member)).expect("remove the data of a member");
+        std::fs::remove_dir_all(self.data_dir(member)).expect("the member's data directory is removed");
     }
 
     /// Returns whether a member's process is alive.
@@ -90,7 +90,7 @@ impl Fleet {
     /// If the fleet runs on loopback.
     pub fn cut_off(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
-        hosts.cut_off(host).expect("cut a host off");
+        hosts.cut_off(host).expect("the host is partitioned");
         self.seat_mut(member).cut_off = true;
     }
 
@@ -100,7 +100,7 @@ impl Fleet {
     /// If the fleet runs on loopback.
     pub fn heal(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
-        hosts.heal(host).expect("heal a host");
+        hosts.heal(host).expect("the host is reconnected");
         self.seat_mut(member).cut_off = false;
     }
 
@@ -120,8 +120,8 @@ impl Fleet {
     /// If the host or the member does not start.
     pub async fn power_on(&mut self, member: Member) {
         let (hosts, host) = self.host(member);
-        hosts.power_on(host).await.expect("boot a host");
-        hosts.wait_for_engines().await.expect("start a host's engine");
+        hosts.power_on(host).await.expect("the host boots");
+        hosts.wait_for_engines().await.expect("the host's Docker daemon starts");
         self.start(member).await;
     }
 
@@ -131,7 +131,7 @@ impl Fleet {
     /// If the fleet runs on loopback.
     pub fn kill_engine(&mut self, agent: usize) {
         let (hosts, host) = self.host(Member::Agent(agent));
-        hosts.kill_engine(host).expect("kill an engine");
+        hosts.kill_engine(host).expect("the Docker daemon is running");
     }
 
     /// Sends a signal to the Docker daemon on an agent's host.
@@ -140,7 +140,7 @@ impl Fleet {
     /// If the fleet runs on loopback.
     pub fn signal_engine(&mut self, agent: usize, name: &str) {
         let (hosts, host) = self.host(Member::Agent(agent));
-        hosts.signal_engine(host, name).expect("signal an engine");
+        hosts.signal_engine(host, name).expect("the Docker daemon is running");
     }
 
     /// Restarts the killed Docker daemon on an agent's host, and waits until it responds.
@@ -149,7 +149,7 @@ impl Fleet {
     /// If Docker does not respond in time.
     pub async fn restart_engine(&mut self, agent: usize) {
         let (hosts, host) = self.host(Member::Agent(agent));
-        hosts.restart_engine(host).await.expect("start an engine again");
+        hosts.restart_engine(host).await.expect("the Docker daemon restarts");
     }
 
     /// Waits until a reachable controller is the leader, and returns its index.

@@ -82,7 +82,8 @@ impl Fleet {
     /// # Panics
     /// If a controller does not restart and catch up.
     pub async fn restart_controllers(&mut self) {
-        self.identity = AdminIdentity::load(&self.dir.join("identity/admin.json")).expect("the CLI wrote it");
+        self.identity =
+            AdminIdentity::load(&self.dir.join("identity/admin.json")).expect("the CLI wrote admin.json");
         for seat in &mut self.controllers {
             seat.api.take();
         }
