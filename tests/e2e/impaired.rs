@@ -17,7 +17,7 @@ async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deployment_avoids_a_frozen_engine_and_the_host_recovers() {
+async fn a_deployment_avoids_a_frozen_docker_daemon_and_the_host_recovers() {
     if !require_hosts() {
         return;
     }

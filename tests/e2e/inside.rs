@@ -38,7 +38,7 @@ async fn metadata(fleet: &Fleet, task: &ecs::Task, path: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_learns_who_it_is_and_what_it_uses() {
+async fn a_container_can_read_its_metadata_and_stats() {
     if !require_hosts() {
         return;
     }
@@ -98,7 +98,7 @@ async fn a_container_learns_who_it_is_and_what_it_uses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_task_uses_is_known_for_as_long_as_its_host_is() {
+async fn task_usage_is_reported_and_outlives_the_container() {
     if !require_docker() {
         return;
     }
@@ -169,7 +169,7 @@ async fn a_container_protects_its_task_from_scale_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_with_a_role_gets_credentials_that_end() {
+async fn a_task_with_a_role_gets_expiring_credentials() {
     if !require_hosts() {
         return;
     }
@@ -198,7 +198,7 @@ async fn a_task_with_a_role_gets_credentials_that_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_gets_nothing_of_the_tasks_of_another_though_it_knows_their_ids() {
+async fn an_agent_cannot_impersonate_another_agent_by_knowing_its_ids() {
     if !require_docker() {
         return;
     }

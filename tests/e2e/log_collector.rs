@@ -57,7 +57,7 @@ async fn make_it_write(fleet: &Fleet, collector: &Collector, times: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_killed() {
+async fn every_line_reaches_the_collector_despite_an_outage_and_an_agent_kill() {
     const LINES: usize = 50_000;
     if !require_docker() {
         return;
@@ -156,7 +156,7 @@ fn ensure_gone(fleet: &Fleet, family: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_that_is_never_there_holds_up_neither_the_archive_nor_the_end_of_a_task() {
+async fn an_unreachable_collector_blocks_neither_the_archive_nor_task_cleanup() {
     const LINES: usize = 3_000;
     if !require_docker() {
         return;

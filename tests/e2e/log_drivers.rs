@@ -62,7 +62,7 @@ pub(crate) fn receive(socket: &UdpSocket) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_are_as_many_and_as_large_as_the_definition_says() {
+async fn json_file_logs_rotate_at_the_configured_size_and_count() {
     if !require_docker() {
         return;
     }
@@ -97,7 +97,7 @@ async fn files_are_as_many_and_as_large_as_the_definition_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_line_arrives_at_syslog_over_a_connection() {
+async fn a_line_arrives_at_syslog_over_tcp() {
     if !require_docker() {
         return;
     }
@@ -156,7 +156,7 @@ async fn a_line_arrives_at_fluentd() {
 
 /// The expected outcome depends on whether the test machine runs journald.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_line_arrives_in_the_journal_or_the_task_says_that_there_is_none() {
+async fn a_line_arrives_at_journald_or_the_task_fails_without_it() {
     if !require_docker() {
         return;
     }
@@ -186,7 +186,7 @@ async fn a_line_arrives_in_the_journal_or_the_task_says_that_there_is_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_option_is_seen_by_the_engine_and_by_nobody_who_asks_for_the_definition() {
+async fn a_secret_log_option_reaches_docker_but_not_the_described_definition() {
     const VALUE: &str = "only-the-engine-knows";
     if !require_docker() {
         return;
@@ -220,7 +220,7 @@ async fn a_secret_option_is_seen_by_the_engine_and_by_nobody_who_asks_for_the_de
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_local_keeps_can_be_read_and_none_keeps_nothing() {
+async fn logs_are_readable_with_the_local_driver_but_not_with_none() {
     if !require_docker() {
         return;
     }

@@ -45,7 +45,7 @@ fn ensure_lines(log: &str, count: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_is_whole_though_agent_and_leader_are_killed_and_the_host_is_gone() {
+async fn a_log_stays_complete_when_the_agent_and_the_leader_are_killed() {
     const LINES: usize = 20_000;
     if !require_docker() {
         return;
@@ -90,7 +90,7 @@ async fn a_log_is_whole_though_agent_and_leader_are_killed_and_the_host_is_gone(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_that_replaces_another_has_what_was_written_before_it_came() {
+async fn a_replacement_controller_copies_existing_logs() {
     const LINES: usize = 3_000;
     if !require_docker() {
         return;
@@ -141,12 +141,12 @@ async fn is_whole(fleet: &Fleet, controller: usize) -> anyhow::Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_storm_stops_no_container_and_what_is_missing_is_told() {
+async fn a_log_flood_pauses_no_container_and_dropped_lines_are_reported() {
     loses_lines(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_in_non_blocking_mode_goes_on_and_what_is_missing_is_told() {
+async fn non_blocking_mode_never_pauses_and_reports_dropped_lines() {
     loses_lines(&[("mode", "non-blocking"), ("max-buffer-size", "1m")]).await;
 }
 
@@ -202,7 +202,7 @@ async fn loses_lines(options: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
+async fn blocking_mode_pauses_the_container_and_loses_no_lines() {
     if !require_docker() {
         return;
     }
@@ -240,7 +240,7 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
+async fn a_container_paused_for_its_log_backlog_stops_normally() {
     if !require_docker() {
         return;
     }
@@ -282,7 +282,7 @@ fn ensure_paused(fleet: &Fleet, expected: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_drivers_get_their_options_and_unknown_ones_are_refused() {
+async fn other_drivers_get_their_options_and_unusable_ones_are_rejected() {
     if !require_docker() {
         return;
     }

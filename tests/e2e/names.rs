@@ -72,7 +72,7 @@ fn resolve_alike(fleet: &Fleet, task: &Task) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_has_an_answer_for_every_task_and_throughout_a_deployment() {
+async fn names_resolve_in_every_network_mode_and_throughout_a_deployment() {
     if !require_hosts() {
         return;
     }

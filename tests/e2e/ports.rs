@@ -49,7 +49,7 @@ fn host_range(task: &ecs::Task, container: &str, inside: &str) -> Result<(u16, u
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_of_one_definition_have_ranges_of_their_own_on_one_host() {
+async fn tasks_on_one_host_get_disjoint_host_port_ranges() {
     if !require_hosts() {
         return;
     }

@@ -35,7 +35,7 @@ struct Laptop {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_runs_what_was_pushed_if_iam_allows_it() {
+async fn a_host_runs_a_pushed_image_if_iam_allows_it() {
     let Some(python) = require_aws_clients().filter(|_| require_hosts()) else { return };
     let builder = Fleet::builder().controllers(3).agents(1).on_hosts();
     let mut fleet = builder.agent_flag("--image-pull-behavior default").start().await;

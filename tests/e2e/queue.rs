@@ -24,7 +24,7 @@ async fn in_status(fleet: &Fleet, id: &str, status: &str) -> Result<ecs::Task> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_fit_waits_for_its_turn_and_is_told_why() {
+async fn queued_tasks_start_by_priority_and_explain_why_they_wait() {
     if !require_docker() {
         return;
     }

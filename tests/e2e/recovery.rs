@@ -14,7 +14,7 @@ use super::{LATER, SOON, deploy};
 const ALL: [Member; 3] = [Member::Controller(0), Member::Controller(1), Member::Controller(2)];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is() {
+async fn recovers_from_one_surviving_controller_and_then_from_a_backup() {
     if !require_docker() {
         return;
     }
@@ -63,7 +63,7 @@ async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_log_is_not_served_and_the_others_fill_it_again() {
+async fn a_corrupt_raft_log_is_quarantined_and_replicated_again() {
     let mut fleet = Fleet::builder().agents(1).simulated().start().await;
     fleet.allow("quarantined this controller's data");
     deploy(&fleet, "web", 3).await;

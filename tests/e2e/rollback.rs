@@ -28,7 +28,7 @@ async fn with_breaker(fleet: &Fleet) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broken_image_is_rolled_back_and_nothing_that_ran_is_touched() {
+async fn a_broken_image_is_rolled_back_without_touching_running_tasks() {
     if !require_docker() {
         return;
     }
@@ -53,7 +53,7 @@ async fn a_broken_image_is_rolled_back_and_nothing_that_ran_is_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crashing_revision_is_rolled_back_and_its_last_words_are_kept() {
+async fn a_crashing_revision_is_rolled_back_and_its_last_log_lines_are_stored() {
     if !require_docker() {
         return;
     }

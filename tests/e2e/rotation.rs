@@ -196,7 +196,7 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hosts_move_to_own_credentials_all_keys_rotate_and_a_host_is_revoked_without_a_failed_request() {
+async fn credential_migration_rotation_and_revocation_fail_no_request() {
     if !require_hosts() {
         return;
     }

@@ -129,7 +129,7 @@ fn elections(fleet: &Fleet) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_nothing() {
+async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     if !require_docker() {
         return;
     }
@@ -262,7 +262,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_that_was_away_gets_the_metrics_that_it_missed() {
+async fn a_restarted_controller_gets_the_metrics_that_it_missed() {
     let mut fleet = Fleet::builder().agents(0).start().await;
     let absent = (fleet.leader().await + 1) % 3;
     let put = async |fleet: &Fleet, hours_ago: u64, value: f64| {

@@ -10,7 +10,7 @@ use berth_tests::harness::wait::until;
 use super::{LATER, SOON, deploy};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_follows_a_new_host() {
+async fn a_daemon_service_starts_a_task_on_a_new_host() {
     if !require_docker() {
         return;
     }
@@ -69,7 +69,7 @@ async fn a_rebalance_after_a_host_joins_drops_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_ends_at_its_deadline_and_refusals_are_explained() {
+async fn a_drain_ends_at_its_deadline_and_rejected_placements_are_explained() {
     if !require_docker() {
         return;
     }

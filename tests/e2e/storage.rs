@@ -16,12 +16,12 @@ use super::SOON;
 const GIB_OF_A_TASK: i32 = 21;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ephemeral_storage_is_counted_when_tasks_are_placed_and_is_all_that_a_container_gets() {
+async fn ephemeral_storage_is_reserved_and_enforced_with_btrfs_quotas() {
     held_to_their_disk(Quotas::Btrfs, "quota").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn project_quotas_of_xfs_hold_containers_to_their_ephemeral_storage() {
+async fn ephemeral_storage_is_enforced_with_xfs_project_quotas() {
     held_to_their_disk(Quotas::Xfs, "No space left").await;
 }
 
@@ -132,7 +132,7 @@ impl Drop for Export {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_share_a_file_system_of_efs_that_an_nfs_server_stands_for() {
+async fn tasks_share_an_efs_volume_backed_by_an_nfs_server() {
     if !require_nfs() || !require_docker() || !require_shell_image() {
         return;
     }

@@ -105,7 +105,7 @@ fn metadata(fleet: &Fleet, agent: usize, address: &str) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_containers_of_a_task_share_an_address_that_is_theirs_alone() {
+async fn the_containers_of_a_task_share_one_unique_address() {
     if !require_hosts() {
         return;
     }
@@ -225,7 +225,7 @@ async fn tasks_of_two_hosts_reach_each_other_at_their_own_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_wipe_is_back_within_seconds() {
+async fn the_agent_repairs_deleted_routes_links_and_rules() {
     if !require_hosts() {
         return;
     }
@@ -262,7 +262,7 @@ async fn what_others_wipe_is_back_within_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_security_group_lets_through_what_its_rules_say_and_nothing_else() {
+async fn a_security_group_allows_only_traffic_that_matches_its_rules() {
     if !require_hosts() {
         return;
     }
@@ -352,7 +352,7 @@ async fn hosts_of_different_networks_reach_each_others_tasks_over_the_overlay() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_lost_its_power_begins_anew_with_the_same_block() {
+async fn a_host_keeps_its_address_block_after_a_power_loss() {
     if !require_hosts() {
         return;
     }
@@ -388,7 +388,7 @@ fn left_on_host(fleet: &Fleet, agent: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_can_be_freed_of_what_a_killed_agent_left() {
+async fn the_network_state_of_a_killed_agent_can_be_cleaned_up() {
     if !require_hosts() {
         return;
     }
@@ -420,7 +420,7 @@ async fn a_host_can_be_freed_of_what_a_killed_agent_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_of_an_engine_that_was_killed_end_and_leave_nothing() {
+async fn tasks_stop_and_are_cleaned_up_after_docker_is_killed() {
     if !require_hosts() {
         return;
     }
@@ -457,7 +457,7 @@ async fn deregister(fleet: &Fleet, agent: usize) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_is_used_again_once_nothing_has_an_address_of_it() {
+async fn an_address_block_is_reused_once_no_task_has_an_address_in_it() {
     if !require_hosts() {
         return;
     }

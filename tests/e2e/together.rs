@@ -88,7 +88,7 @@ async fn restart_agent(fleet: &mut Fleet, meanwhile: impl FnOnce(&Fleet)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
+async fn task_limits_apply_to_all_containers_combined() {
     if !require_docker() || !require_shell_image() {
         return;
     }
@@ -137,7 +137,7 @@ async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_share_processes_and_memory_whatever_their_network_is() {
+async fn containers_share_pid_and_ipc_namespaces_in_every_network_mode() {
     if !require_docker() || !require_shell_image() {
         return;
     }

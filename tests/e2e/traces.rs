@@ -100,7 +100,7 @@ async fn wait_for_traces(fleet: &Fleet, before: &BTreeSet<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_200_tasks_is_left_though_the_agent_was_killed_among_them() {
+async fn two_hundred_tasks_leave_nothing_behind_despite_an_agent_kill() {
     if !require_hosts() {
         return;
     }

@@ -42,7 +42,7 @@ fn answers(address: SocketAddr) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_is_elsewhere_soon_after_its_host_is_lost() {
+async fn a_virtual_ip_fails_over_when_its_host_is_lost() {
     if !require_hosts() {
         return;
     }
@@ -161,7 +161,7 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_request_fails_while_a_service_rolls_its_host_is_drained_and_the_leader_dies() {
+async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
     let mut fleet = Fleet::builder().agents(2).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("the task definition is registered");

@@ -158,7 +158,7 @@ async fn a_volume_configured_at_launch_can_outlive_its_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen() {
+async fn an_at_most_one_task_exits_before_replacement_even_with_a_frozen_agent() {
     if !require_hosts() || !require_shell_image() {
         return;
     }

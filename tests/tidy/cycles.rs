@@ -49,7 +49,7 @@ fn no_crate_has_a_new_cycle() {
 }
 
 #[test]
-fn the_layers_of_the_model_run_one_way() {
+fn no_layer_of_the_model_imports_a_higher_layer() {
     assert_clean(&format!("the order of layers is {}", LAYERS.join(", ")), &upward_imports(&rust()));
 }
 

@@ -8,7 +8,7 @@ use super::assert_clean;
 use super::files::{SourceFile, all, root};
 
 #[test]
-fn every_make_command_of_a_document_is_a_target() {
+fn every_documented_make_target_exists() {
     let makefile = std::fs::read_to_string(root().join("Makefile")).expect("there is a Makefile");
     let targets = targets(&makefile);
     let mut objections = Vec::new();
@@ -20,7 +20,7 @@ fn every_make_command_of_a_document_is_a_target() {
 }
 
 #[test]
-fn every_decision_is_in_the_index() {
+fn every_decision_record_is_in_the_index() {
     let folder = "docs/adr/";
     let index = std::fs::read_to_string(root().join(folder).join("README.md")).unwrap_or_default();
     let records = documents().into_iter().filter_map(|it| it.path.strip_prefix(folder).map(str::to_owned));
@@ -40,7 +40,7 @@ fn every_decision_is_in_the_index() {
 }
 
 #[test]
-fn every_link_to_a_file_leads_somewhere() {
+fn every_relative_link_points_to_an_existing_file() {
     let mut objections = Vec::new();
     for document in documents() {
         let folder =

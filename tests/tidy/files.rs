@@ -59,14 +59,14 @@ fn walk(root: &Path, dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn every_file_says_what_it_owns() {
+fn every_rust_file_starts_with_a_module_comment() {
     let silent = rust().into_iter().filter(|file| !file.text.starts_with("//! "));
     let objections: Vec<_> = silent.map(|file| file.path).collect();
     assert_clean("a Rust file starts with a `//!` sentence", &objections);
 }
 
 #[test]
-fn every_file_fits_in_a_head() {
+fn no_rust_file_exceeds_500_lines() {
     let long = rust()
         .into_iter()
         .map(|file| (file.text.lines().count(), file.path))
@@ -83,7 +83,7 @@ fn no_module_is_called_mod() {
 }
 
 #[test]
-fn no_comment_leaves_work_behind() {
+fn every_unfinished_work_marker_has_a_link() {
     // Each marker is split in two, so that this file does not violate the rule that it checks.
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:"), concat!("HA", "CK:")];
     let objections = lines_with(&rust(), |line| {
@@ -93,7 +93,7 @@ fn no_comment_leaves_work_behind() {
 }
 
 #[test]
-fn nothing_tells_of_one_machine_or_of_how_it_was_written() {
+fn no_file_mentions_local_paths_or_authoring_tools() {
     let words = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),

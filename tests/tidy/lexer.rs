@@ -163,12 +163,12 @@ mod tests {
     }
 
     #[test]
-    fn knows_a_lifetime_from_a_character() {
+    fn distinguishes_a_lifetime_from_a_character() {
         assert_eq!(words("fn f<'a>(x: &'a str) -> char { 'x' }"), ["fn", "f", "a", "x", "a", "str", "char"]);
     }
 
     #[test]
-    fn counts_lines_over_literals() {
+    fn counts_lines_inside_literals() {
         assert_eq!(tokens("\"\n\n\" x")[0], Token { text: "x".to_owned(), line: 3 });
     }
 }

@@ -15,7 +15,7 @@ struct Given {
 }
 
 #[test]
-fn names_are_those_of_ecs() {
+fn no_name_contains_a_banned_word() {
     let mut objections = Vec::new();
     for file in rust() {
         let bad = given_names(&tokens(&file.text)).into_iter().filter(|given| is_banned(&given.name));
@@ -132,7 +132,7 @@ fn a_banned_word_is_found_inside_a_name_but_not_inside_a_word() {
 }
 
 #[test]
-fn only_names_given_here_count() {
+fn only_names_defined_in_the_file_are_checked() {
     let source =
         "use openraft::Node; fn spawn(node: Node) { let pod = 1; info!(node); } struct Job; pub data: u8";
     let names: Vec<_> = given_names(&tokens(source)).into_iter().map(|given| given.name).collect();

@@ -109,7 +109,7 @@ impl Schema {
 }
 
 #[test]
-fn a_number_may_be_kept_or_reserved_but_not_changed() {
+fn a_number_may_be_retained_or_reserved_but_not_reassigned() {
     let locked = parse("berth.A 1 a\nberth.A 2 b\nberth.A 3 c\nberth.Gone 1 x\n");
     let schema = Schema {
         numbers: parse("berth.A 1 other\nberth.A 9 new\n"),

@@ -93,7 +93,7 @@ fn resolve(path: Vec<String>, file: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn opens_use_trees_and_follows_super() {
+fn expands_use_trees_and_resolves_super() {
     let source =
         "use crate::{a::{B, c as d}, e::*}; use super::f; fn g() { super::super::h::i(); tokio::spawn(x) }";
     let file = ["x", "y", "z"].map(str::to_owned);

@@ -118,7 +118,7 @@ fn crates_depend_only_downwards() {
 }
 
 #[test]
-fn every_crate_has_its_row() {
+fn every_workspace_crate_has_a_dependency_rule() {
     let manifest = manifest("");
     let members = manifest["workspace"]["members"].as_array().expect("workspace.members is an array").iter();
     let known: BTreeSet<_> = WORKSPACE.map(|(folder, _)| folder).into();
@@ -128,7 +128,7 @@ fn every_crate_has_its_row() {
 }
 
 #[test]
-fn no_file_names_what_is_behind_its_wall() {
+fn no_file_uses_a_forbidden_path() {
     let mut objections = Vec::new();
     for file in rust() {
         let walls = WALLS.iter().filter(|wall| wall.holds_for(&file.path));
@@ -186,7 +186,7 @@ fn is_part(path: &str, part: &str) -> bool {
 }
 
 #[test]
-fn a_breach_is_found_however_it_is_written() {
+fn a_forbidden_path_is_found_however_it_is_written() {
     let breaching = [
         "use crate::reconcile::Driver;",
         "use crate::{feed, reconcile::{self, Driver}};",

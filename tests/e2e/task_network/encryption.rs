@@ -56,7 +56,7 @@ fn public_key(fleet: &Fleet, agent: usize) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_tasks_say_to_each_other_cannot_be_read_between_their_hosts() {
+async fn task_traffic_between_hosts_is_encrypted() {
     if !require_wireguard() {
         return;
     }
@@ -109,7 +109,7 @@ async fn what_tasks_say_to_each_other_cannot_be_read_between_their_hosts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_without_wireguard_gets_no_tasks_that_would_speak_in_the_clear() {
+async fn a_host_without_wireguard_gets_no_awsvpc_tasks() {
     if !require_wireguard() {
         return;
     }

@@ -30,7 +30,7 @@ fn strategy() -> Vec<ecs::CapacityProviderStrategyItem> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
+async fn fargate_tasks_reach_other_tasks_but_not_their_host() {
     if !require_hosts() {
         return;
     }
@@ -92,7 +92,7 @@ async fn tasks_of_fargate_run_beside_others_and_keep_off_their_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_is_divided_between_providers_and_leaves_an_owner_who_wants_his_host_back() {
+async fn a_service_is_split_between_providers_and_survives_a_spot_interruption() {
     if !require_hosts() {
         return;
     }

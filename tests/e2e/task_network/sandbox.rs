@@ -90,7 +90,7 @@ async fn is_apart(fleet: &Fleet, task: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_sandbox_a_task_sees_nothing_of_its_host_and_of_others() {
+async fn without_a_sandbox_a_task_is_isolated_from_its_host_and_other_tasks() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
@@ -108,7 +108,7 @@ async fn without_a_sandbox_a_task_sees_nothing_of_its_host_and_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_containers_of_a_task_are_in_one_sandbox_and_the_host_is_not() {
+async fn the_containers_of_a_task_share_one_sandbox_isolated_from_the_host() {
     if !require_hosts() || !require_shell_image() || require_runsc().is_none() {
         return;
     }

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_and_programs_of_each_profile_find_the_folder_of_the_programs() {
+    fn the_binary_directory_is_found_from_tests_and_binaries() {
         let rows = [
             ("/a/target/debug/deps/e2e-0123456789abcdef", "/a/target/debug"),
             ("/a/target/release/deps/api-0123456789abcdef", "/a/target/release"),

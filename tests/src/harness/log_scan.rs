@@ -64,12 +64,12 @@ mod tests {
         thread 'main' panicked at src/lib.rs:1:1:\n";
 
     #[test]
-    fn finds_alarms_by_their_level() {
+    fn finds_warnings_errors_and_panics() {
         assert_eq!(unexpected(LOG, &[]).len(), 3);
     }
 
     #[test]
-    fn what_is_told_at_every_attempt_is_found() {
+    fn finds_a_warning_that_is_logged_on_every_attempt() {
         let attempt = |number| format!("2026-01-01T00:00:0{number}Z  WARN a: attempt {number} failed\n");
         let log: String = (0..9).map(attempt).collect();
         assert_eq!(repeated(&log), ["9 times: WARN a: attempt  failed"]);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_test_announced_is_allowed() {
+    fn allowed_texts_are_not_reported() {
         assert_eq!(
             unexpected(LOG, &["the disk is slow", "panicked"]),
             ["2026-01-01T00:00:02Z ERROR a: lost"]

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deadline_missed_tells_what_was_missing() {
+    async fn a_timeout_reports_the_last_error() {
         let never =
             try_until(Duration::from_millis(1), async || -> Result<()> { anyhow::bail!("five of six") });
         let error = format!("{:#}", never.await.unwrap_err());
