@@ -22,7 +22,7 @@ PACKAGES+=,docker.io,iproute2,iptables,nftables,nfs-kernel-server,nfs-common,wir
 PACKAGES+=,linux-image-cloud-amd64,man-db,ufw,firewalld
 
 # What depends on the kernel and on services of the machine.
-TESTS=(storage:: task_network::encryption:: journal inside::a_container_learns inside::what_a_task_uses together:: faults::)
+TESTS=(storage:: task_network::encryption:: journal inside::a_container_can_read inside::task_usage_is_reported together:: faults::)
 
 say() { printf '%s\n' "vm: $*" >&2; }
 die() { say "$*"; exit 1; }

@@ -19,6 +19,8 @@ use tokio::process::Child;
 
 use super::{SOON, deploy};
 
+mod copy;
+
 /// The script that drives a CLI through a pseudo-terminal, as a user would.
 const TERMINAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/terminal.py");
 
@@ -413,54 +415,6 @@ async fn a_session_and_its_command_end_when_their_controller_dies() {
     })
     .await;
     fleet.allow_disturbance();
-    fleet.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn files_are_copied_in_and_out_unchanged() {
-    use std::os::unix::fs::{PermissionsExt as _, symlink};
-    if !require_docker() {
-        return;
-    }
-    let (fleet, id) = with_task(Fleet::builder().controllers(3).agents(1)).await;
-    if !equip(&fleet, &id).await {
-        return;
-    }
-    let folder = tempfile::tempdir().unwrap();
-    let tree = folder.path().join("tree");
-    std::fs::create_dir_all(tree.join("deep/er")).unwrap();
-    // The file is larger than all buffers along the path.
-    let large: Vec<u8> = (0..8 << 20).map(|at: u32| (at / 7).to_le_bytes()[0]).collect();
-    std::fs::write(tree.join("deep/er/large"), &large).unwrap();
-    std::fs::write(tree.join("run"), "#!/bin/sh\n").unwrap();
-    std::fs::set_permissions(tree.join("run"), std::fs::Permissions::from_mode(0o751)).unwrap();
-    symlink("run", tree.join("link")).unwrap();
-    let copy = async |from: &str, to: &str| fleet.berth_output(&["cp", "--force", from, to]).await.unwrap();
-
-    let there = copy(tree.to_str().unwrap(), &format!("{id}:/srv")).await;
-    assert!(there.status.success(), "{there:?}");
-    // A file that is copied into an existing directory keeps its name.
-    let inside = copy(tree.join("run").to_str().unwrap(), &format!("{id}:/srv/deep")).await;
-    assert!(inside.status.success(), "{inside:?}");
-    let back = folder.path().join("back");
-    let fetched = copy(&format!("{id}:/srv"), back.to_str().unwrap()).await;
-    assert!(fetched.status.success(), "{fetched:?}");
-    assert!(std::fs::read(back.join("deep/er/large")).unwrap() == large);
-    assert_eq!(back.join("run").metadata().unwrap().permissions().mode() & 0o777, 0o751);
-    assert_eq!(std::fs::read_link(back.join("link")).unwrap().to_str(), Some("run"));
-    assert!(back.join("deep/run").is_file());
-
-    let script = "ln -s /etc/shadow /srv/out; ln -s ../../escape /srv/up";
-    fleet.berth(&["exec", "--force", &id, "--", "/bin/sh", "-c", script]).await.unwrap();
-    let again = folder.path().join("again");
-    let fetched = copy(&format!("{id}:/srv"), again.to_str().unwrap()).await;
-    assert!(fetched.status.success(), "{fetched:?}");
-    assert!(!again.join("out").is_symlink() && !again.join("up").is_symlink());
-    assert!(String::from_utf8_lossy(&fetched.stderr).contains("skipped srv/out"), "{fetched:?}");
-    let missing = copy(&format!("{id}:/nobody"), back.to_str().unwrap()).await;
-    assert_eq!(missing.status.code(), Some(1), "{missing:?}");
-    let nowhere = copy(tree.join("run").to_str().unwrap(), &format!("{id}:/no/such/place")).await;
-    assert_eq!(nowhere.status.code(), Some(1), "{nowhere:?}");
     fleet.finish().await;
 }
 
