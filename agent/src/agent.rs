@@ -1,4 +1,4 @@
-//! Assembles and starts one agent: its ledger, task engine, controller session and cleanup loop.
+//! Assembles and starts one agent: its on-disk task ledger, task engine, controller session and cleanup loop.
 //!
 //! A process runs one agent, or thousands with the simulated runtime. All external dependencies are injected through
 //! [`Setup`], so a simulation runs the same agent code with its own network, clock and container runtime.
@@ -110,7 +110,7 @@ pub type MakeRuntime = Box<dyn FnOnce(&str) -> Arc<dyn Runtime> + Send>;
 /// The settings and dependencies of an agent.
 pub struct Setup {
     pub options: Options,
-    /// The storage backend of the ledger.
+    /// The storage backend of the agent's task ledger.
     pub store: Box<dyn Store>,
     /// Creates the container runtime.
     pub runtime: MakeRuntime,

@@ -1,7 +1,7 @@
 //! Removes stopped containers and unused images from the host once they are old enough, or earlier under disk pressure.
 //!
-//! It only removes containers that have this instance's label and whose task has ended, and images that this agent
-//! pulled. Other containers and images are never touched, however full the disk is.
+//! A container is removed only if it has this instance's label and its task has ended. An image is removed only if this
+//! agent pulled it. Other containers and images are never touched, however full the disk is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,8 +111,8 @@ impl Cleanup {
     /// Runs one cleanup pass.
     pub async fn look(&mut self) -> Result<(), Error> {
         let is_under_pressure = self.is_under_pressure().await;
-        // List volumes and files before querying the active tasks. Those of a task that starts in between are then not
-        // listed, and are not removed.
+        // List volumes and files before querying the active tasks. If a task starts in between, its volumes and files
+        // are not in the lists, and so are not removed.
         let volumes = self.parts.runtime.task_volumes().await?;
         let with_files = self.tasks_with_files();
         // If the task engine has stopped, the active tasks are unknown, so nothing is safe to remove.
@@ -138,8 +138,8 @@ impl Cleanup {
         Ok(())
     }
 
-    /// Returns the interval between cleanup passes, short enough for the container and image settings and to notice a
-    /// filling disk.
+    /// Returns the interval between cleanup passes. It is short enough to honour the cleanup settings for containers
+    /// and images, and to notice a filling disk.
     fn period(&self) -> Duration {
         let shortest = self.options.container_wait.min(self.options.image_interval) / 10;
         shortest.clamp(Duration::from_secs(1), DISK_PERIOD)
@@ -222,7 +222,8 @@ impl Cleanup {
                 found.and_then(|found| found.finished_at_ms).unwrap_or(now)
             }
         };
-        // A time in the future was recorded while the clock was ahead. Clamp it, so that the removal is not delayed.
+        // A timestamp can be in the future if it was recorded while the clock was ahead. Clamp it, so that the removal
+        // is not delayed.
         let ended = ended.min(now);
         self.ended.insert(runtime_id.to_owned(), ended);
         Ok(now - ended >= millis(wait))

@@ -100,7 +100,7 @@ impl Conduits {
         let (this, token) = (self.clone(), self.scope.token().clone());
         self.scope.spawn("conduit", OnError::Log, async move {
             let call = this.call(client, request, slot);
-            // The client has probably disconnected, which only deserves a debug message.
+            // The client has probably disconnected, so log this only at debug level.
             if let Some(Err(status)) = token.run_until_cancelled(call).await {
                 tracing::debug!(error = %status, "cannot open an exec stream");
             }

@@ -41,7 +41,7 @@ pub struct Config {
     pub identity: PathBuf,
     /// Controller addresses, as `HOST:PORT`.
     pub controllers: Vec<String>,
-    /// The directory that holds the ledger. Not needed with the simulated runtime.
+    /// The directory that holds the agent's on-disk task ledger. Not needed with the simulated runtime.
     pub data_dir: PathBuf,
     /// The ECS cluster that the instance joins.
     pub cluster: String,
@@ -86,7 +86,7 @@ pub struct Config {
     pub sim_start_latency_ms: u64,
     /// Whether each simulated instance gets a dedicated connection, task IP addresses, DNS updates and usage samples.
     pub sim_full: bool,
-    /// The DNS name whose updates simulated instances count in their metrics.
+    /// A DNS name to watch: simulated instances count its updates in their metrics.
     pub sim_watch: Option<String>,
     /// The image pull policy.
     pub image_pull_behavior: PullBehavior,
@@ -183,7 +183,8 @@ impl Config {
             pull_concurrency: self.pull_concurrency,
             pull_behavior: self.image_pull_behavior,
             admission_timeout: self.admission_timeout.get(),
-            // A simulated runtime cannot miss an event, so it needs no periodic resync.
+            // A simulated runtime cannot miss an event, so the agent need not compare its state with the runtime's
+            // periodically.
             resync_period: (self.runtime == RuntimeKind::Docker).then_some(crate::limits::RESYNC_PERIOD),
             report_delay: self.report_delay.get(),
             // The agent cannot enter the network namespaces of a remote Docker daemon's containers.

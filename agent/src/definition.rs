@@ -63,8 +63,8 @@ impl Definition {
         Self { message, overrides, containers, order, cpu_units, memory_mib, disk_mib, fault }
     }
 
-    /// Builds a placeholder definition for an orphan task, of which only the family, revision and container names are
-    /// known.
+    /// Builds a placeholder definition for an orphan task (one that runs on this host but is not in the manifest). Only
+    /// its family, revision and container names are known.
     #[must_use]
     pub fn of_orphan(family: &str, revision: i32, containers: impl IntoIterator<Item = String>) -> Self {
         let container = |name| ecs::ContainerDefinition {
@@ -87,8 +87,8 @@ impl Definition {
         self.containers.iter().position(|definition| definition.name() == container)
     }
 
-    /// Returns the resources that a task of this definition holds, counting only containers for whose index `is_live`
-    /// returns true.
+    /// Returns the resources that a task of this definition holds. A container counts only if `is_live` returns true
+    /// for its index.
     #[must_use]
     pub fn requirements(&self, is_live: impl Fn(usize) -> bool) -> Requirements {
         resources::requirements(self, is_live)

@@ -103,7 +103,8 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Op
     Ok(Opened { endpoint: Arc::new(Endpoint { ids, port: told }), listen, place })
 }
 
-/// Redirects the standard port to `port` if that is the reserved [`PORT`], which only one agent on a host can have.
+/// Redirects port 80 to `port`, but only if `port` is the reserved [`PORT`]. Only one agent on a host can listen on
+/// that port.
 async fn redirect_to(port: u16) -> Option<Redirect> {
     if port != PORT {
         return None;
@@ -122,7 +123,7 @@ fn recall(path: &Path) -> Option<Remembered> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Removes the interfaces and firewall rules that agents which have exited left behind for their endpoints.
+/// Removes the endpoint interfaces and firewall rules left behind by agents that have exited.
 pub(crate) async fn remove_left() -> Result<(), String> {
     redirect::remove().await;
     standby::switch(false).await;

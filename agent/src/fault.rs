@@ -144,8 +144,8 @@ impl Faults {
     async fn sweep(&self, engine: &engine::Handle) -> Result<bool, String> {
         let _turn = self.turn.lock().await;
         let observed = kernel::observe().await?;
-        // Query the active tasks after reading the kernel state, so that the result includes any running task whose
-        // fault was seen.
+        // Query the active tasks after reading the kernel state. Any running task with a fault in that state is then
+        // sure to be listed as active.
         let Some(active) = engine.active().await else { return Ok(true) };
         let is_wanted = |table: &str| {
             table.strip_prefix(&self.prefix).is_none_or(|task_id| active.tasks.contains(task_id))
@@ -202,8 +202,8 @@ fn is_running(fault: &Fault, observed: &Observed) -> Result<bool, Refusal> {
 async fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Result<(), String> {
     let begun = kernel::carry_out(&rules::begin(fault, site, observed)).await;
     if begun.is_err() {
-        // Roll back the partly applied fault. If that fails, the rest is removed when the next fault starts or the task
-        // ends.
+        // Roll back the partly applied fault. If the rollback fails, the leftovers are removed when the next fault
+        // starts or the task ends.
         if let Ok(half) = kernel::observe().await {
             let _ = kernel::carry_out(&rules::end(fault.subject(), &half)).await;
         }

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 const OPTIONS: &str = "nfsvers=4.1,rsize=1048576,wsize=1048576,hard,timeo=600,retrans=2";
 /// The prefix of an EFS file system id.
 const ID_PREFIX: &str = "fs-";
-/// A pseudo mount option which declares that the network between this host and the NFS server is already encrypted. It
-/// is not passed to NFS.
+/// A pseudo mount option that declares the network between this host and the NFS server to be encrypted already. It is
+/// not passed to NFS.
 const PROTECTED: &str = "protected";
 
 /// The location of an NFS export, written as `SERVER:/PATH[,OPTION...]` with the options of mount.nfs.

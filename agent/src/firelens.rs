@@ -24,7 +24,7 @@ pub const DRIVER: &str = "awsfirelens";
 pub const SOCKET_FOLDER: &str = "/var/run";
 /// The file name of the log router's socket.
 pub const SOCKET: &str = "fluent.sock";
-/// The TCP port on which a log router accepts records that applications send to it directly.
+/// The TCP port on which a log router accepts records directly from applications.
 pub const PORT: u16 = 24_224;
 
 /// The port on which Fluent Bit accepts health checks, and the tag of their records. Source: the ECS agent's `firelens`
@@ -32,7 +32,7 @@ pub const PORT: u16 = 24_224;
 const HEALTH_PORT: u16 = 8_877;
 const HEALTH: &str = "firelens-healthcheck";
 
-/// The log options that configure Docker or the router's filters, and are not passed to the router's output.
+/// The log options that configure Docker or the log router's filters. They are not passed to the router's output.
 const BUFFER_LIMIT: &str = "log-driver-buffer-limit";
 const INCLUDE: &str = "include-pattern";
 const EXCLUDE: &str = "exclude-pattern";
@@ -47,14 +47,15 @@ pub struct About {
     pub definition: String,
 }
 
-/// The containers that can reach a log router over TCP, which determines its listen address.
+/// Which containers can reach a log router over TCP. This determines the router's listen address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// Containers in the router's network namespace. The router listens on loopback.
     Inside,
     /// Containers that are linked to the router. The router listens on all its addresses.
     Linked,
-    /// No container. The router does not listen on TCP, because it must not occupy a port of the host.
+    /// No container can reach the log router over TCP. The router does not listen on TCP, because it must not occupy a
+    /// port of the host.
     Nobody,
 }
 
@@ -131,8 +132,8 @@ pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, rea
     Some(write(containers, bind, &records, include))
 }
 
-/// Returns the path inside the log router's container of its configuration file from S3, if it has one. Source: the ECS
-/// agent's `firelens` package.
+/// Returns the path of the configuration file from S3 inside the log router's container, or `None` if the router has no
+/// such file. Source: the ECS agent's `firelens` package.
 #[must_use]
 pub fn external_path(router: &ecs::ContainerDefinition) -> Option<&'static str> {
     berth_model::s3::view::router_file(router)?;

@@ -1,7 +1,7 @@
 //! Health checks of this host's container runtime and proxy. The session reports the results.
 //!
-//! A component is impaired after a whole timeout without success. It recovers after several prompt successes in a row,
-//! so one that is merely slow does not flap.
+//! A component is impaired once it has passed no check for a whole timeout period. It recovers only after passing
+//! several checks in a row quickly, so a component that is merely slow does not flap.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -24,7 +24,7 @@ use crate::runtime::Runtime;
 
 /// The interval between health checks.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The number of consecutive successful checks, each within half the timeout, that end an impairment.
+/// The number of consecutive successful checks that end an impairment. Each check must finish within half the timeout.
 const HEALTHY_THRESHOLD: u32 = 3;
 
 /// The current results of the host's health checks.
@@ -130,9 +130,9 @@ impl Health {
     }
 }
 
-/// Returns whether the runtime can start containers. During a stall, `trial` starts a test container, so that a single
-/// stuck container does not impair the host. The trial is repeated until it passes, because a stall also ends when the
-/// stuck calls merely time out.
+/// Returns whether the runtime can start containers. While runtime calls are overdue, `trial` starts a test container,
+/// so that a single stuck container does not impair the host. A failed trial is repeated until it passes, even if no
+/// call is overdue any more, because the stuck calls may merely have timed out.
 async fn can_start(is_stalled: bool, needs_trial: &AtomicBool, trial: impl Future<Output = bool>) -> bool {
     let passed = !(is_stalled || needs_trial.load(Ordering::Relaxed)) || trial.await;
     needs_trial.store(!passed, Ordering::Relaxed);

@@ -62,8 +62,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Waits up to one lease duration for a lease with enough time left to start a container. Returns whether there is
-    /// one.
+    /// Waits until the host's lease has enough time left to start a container. Returns false if that does not happen
+    /// within one lease duration.
     pub(crate) async fn is_held(&self) -> bool {
         let mut expiry = self.expires_at.subscribe();
         let held = expiry.wait_for(|expires_at| now().is_some_and(|now| *expires_at > now + DURATION / 2));

@@ -26,7 +26,7 @@ pub mod rules;
 
 use rules::Judgement;
 
-/// A failure of the ledger's storage. An agent must not act without its ledger.
+/// A storage failure of the agent's on-disk task ledger. An agent must not act without its ledger.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("open the ledger at {path}")]
@@ -37,14 +37,14 @@ pub enum Error {
     },
     #[error("read {what} from the ledger")]
     Read {
-        /// The kind of record that could not be read.
+        /// The kind of record that could not be read from the agent's task ledger.
         what: &'static str,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     #[error("write {what} to the ledger")]
     Write {
-        /// The kind of record that could not be written.
+        /// The kind of record that could not be written to the agent's task ledger.
         what: &'static str,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -85,7 +85,7 @@ pub struct LogProgress {
     pub is_done: bool,
 }
 
-/// The records that a ledger's store holds when it is opened.
+/// The records that are read from storage when the agent's task ledger is opened.
 #[derive(Debug, Default)]
 pub struct Stored {
     /// The secret that proves the instance's identity. Empty before the agent's first start.
@@ -104,7 +104,8 @@ pub struct Stored {
     pub logs: Vec<LogProgress>,
 }
 
-/// The storage backend of a ledger. A write method returns only once its change would survive a power loss.
+/// The storage backend of the agent's task ledger. A write method returns only once its change would survive a power
+/// loss.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Returns whether there is enough disk space for the records of new tasks.
@@ -145,7 +146,7 @@ pub struct Ledger {
     manifest: Mutex<Arc<Set>>,
 }
 
-/// The records of the agent's previous run, as loaded when the ledger was opened.
+/// The records of the agent's previous run, as loaded from its task ledger at startup.
 #[derive(Debug, Default)]
 pub struct Remembered {
     /// The latest report of every task that the agent still tracks.
@@ -158,7 +159,7 @@ pub struct Remembered {
     pub logs: Vec<LogProgress>,
 }
 
-/// The result of submitting a manifest to the ledger.
+/// The result of submitting a manifest to the agent's task ledger.
 #[derive(Debug)]
 pub struct Verdict {
     /// The reply to send to the controller.
@@ -182,7 +183,7 @@ impl LogProgress {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Opens the ledger, and generates the instance's identity on the first start.
+    /// Opens the agent's task ledger, and generates the instance's identity on the first start.
     pub async fn open(
         store: Box<dyn Store>,
         interner: Arc<Interner>,
@@ -248,7 +249,8 @@ impl Ledger {
         self.store.put_reports(reports).await
     }
 
-    /// Removes the reports of tasks that have stopped, were acknowledged and are not on the manifest.
+    /// Removes the reports of tasks that have stopped and left the manifest, once a controller has acknowledged those
+    /// reports.
     pub async fn forget(&self, task_ids: Vec<String>) -> Result<(), Error> {
         self.store.remove_reports(task_ids).await
     }
@@ -281,8 +283,8 @@ impl Ledger {
                 *self.manifest.lock() = set.clone();
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(set))
             }
-            // Pass a repeated manifest to the engine again, so that it resends any stop candidates that were lost in
-            // transit.
+            // Pass a repeated manifest to the engine again. The engine then resends its request to stop tasks that are
+            // not in the manifest, in case that request was lost in transit.
             Judgement::Known => {
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(self.manifest()))
             }

@@ -109,7 +109,8 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
     let start = start_all(&config, credential, &metrics, watched, &presence, &shutdown);
-    // Use one signal listener for the whole run: a second would miss a signal that arrived before it was created.
+    // Use one signal listener for the whole run. A listener created later would miss any signal that had already
+    // arrived.
     let mut signal = std::pin::pin!(shutdown.wait_for_signal());
     let agents = tokio::select! {
         biased;
@@ -145,8 +146,8 @@ pub async fn leave_host() -> Result<(), String> {
     fault::remove_all().await
 }
 
-/// Makes `/readyz` reflect the host's health checks, and makes the watchdog require progress of the session loop and
-/// the task loop.
+/// Connects `/readyz` to the host's health checks, and has the watchdog check that the session loop and the task loop
+/// make progress.
 fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
     let health = agent.health.clone();
     readiness.try_with(move || Box::pin(std::future::ready(health.readiness())));

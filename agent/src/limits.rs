@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum number of tasks on one instance, including stopped tasks that are not acknowledged yet. A larger manifest is
-/// rejected.
+/// Maximum number of tasks on one instance, including stopped tasks that are not acknowledged yet. A manifest with more
+/// tasks is rejected.
 pub const TASKS_PER_INSTANCE: usize = 10_000;
 /// Maximum number of containers in one task. A task with more fails to start. ECS itself allows 10.
 pub const CONTAINERS_PER_TASK: usize = 50;
@@ -54,8 +54,8 @@ pub const LAST_LOG_LINES: u32 = 10;
 pub const LAST_LOG_LINE_BYTES: usize = 256;
 /// How long a failure report waits for the container's last log lines.
 pub const LAST_LOG_LINES_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of images whose last pull is cached in memory, counted separately for successes and failures. Other images
-/// are pulled as if for the first time.
+/// Maximum number of images for which the result of the last pull is cached in memory. Successes and failures each have
+/// this limit. Other images are pulled as if for the first time.
 pub const REMEMBERED_PULLS: usize = 256;
 
 /// Maximum number of layers per image whose pull progress is tracked. Further layers are still pulled. Docker itself
@@ -66,8 +66,8 @@ pub const LAYERS_PER_IMAGE: usize = 512;
 pub const PREFETCHED_IMAGES: usize = 64;
 /// Interval between samples of the containers' resource usage.
 pub const USAGE_PERIOD: Duration = Duration::from_secs(5);
-/// Interval between measurements of how much ephemeral storage tasks have used. Measuring takes at most a tenth of the
-/// time.
+/// Interval between measurements of how much ephemeral storage tasks have used. The agent spends at most a tenth of its
+/// time measuring.
 pub const WRITTEN_PERIOD: Duration = Duration::from_secs(60);
 /// How long resource usage samples are retained.
 pub const USAGE_KEPT: Duration = Duration::from_secs(60 * 60);
@@ -123,14 +123,15 @@ pub const PULL_BEGIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 pub const PULL_INACTIVITY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a task waits for a controller to resolve an image of the built-in registry, before the task fails.
 pub const IMAGE_RESOLVE_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// Replaces [`IMAGE_RESOLVE_TIMEOUT`] if the host already has the image, which is then used without authorisation. Long
-/// enough to outlast a frozen controller and an election.
+/// The timeout that replaces [`IMAGE_RESOLVE_TIMEOUT`] if the host already has the image. When it expires, the cached
+/// image is used without authorisation. It is long enough to outlast a frozen controller and a leader election.
 pub const CACHED_IMAGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an image download keeps retrying the controllers in turn without receiving data, before the pull fails.
 pub const IMAGE_RETRY_PERIOD: Duration = Duration::from_secs(60);
-/// A download moves to another controller after this long without data or a heartbeat: three heartbeats.
+/// How long an image download may receive no data and no heartbeat before it moves to another controller. Equals three
+/// heartbeat intervals.
 pub const IMAGE_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The largest response of the built-in registry: ECR's 4 MiB for a manifest, and a margin.
+/// Maximum size of a response from the built-in registry: ECR's 4 MiB limit for a manifest, plus a margin.
 pub const IMAGE_MESSAGE_BYTES: usize = 5 << 20;
 /// Timeout for unpacking a downloaded layer. Some container runtimes report no progress while they unpack.
 pub const PULL_UNPACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -165,8 +166,8 @@ pub const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout for starting or stopping an injected fault, after which the request is rejected. Source: ECS agent,
 /// `requestTimeoutSeconds`.
 pub const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// While faults are injected into the host's network, the interval between checks that the tasks that requested them
-/// still exist.
+/// Interval between checks that each fault in the host's network still belongs to an existing task. The checks run only
+/// while there are such faults.
 pub const FAULT_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of addresses and CIDR blocks in each list of a fault. A fault with more is rejected, because each
 /// entry becomes a rule that every packet is matched against.
@@ -182,6 +183,6 @@ pub const ADDRESS_REST: Duration = Duration::from_secs(10);
 /// Interval between comparisons of the agent's container state with the runtime's, in case an event was missed.
 pub const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 
-/// Timeout for looking up the controller's IP addresses, which must not be assigned to tasks. After it, the session
-/// starts without them.
+/// Timeout for looking up the controller's IP addresses, which must not be assigned to tasks. If the lookup times out,
+/// the session starts without these addresses.
 pub const SERVER_LOOKUP: Duration = Duration::from_secs(2);

@@ -41,7 +41,8 @@ use archive::Archive;
 use collector::Collector;
 use pipeline::Pipeline;
 
-/// Capabilities that every agent has. It sends `awslogs` output to its controllers instead of AWS.
+/// The ECS capabilities for `awslogs`, which every agent has. The agent sends `awslogs` output to its controllers
+/// instead of AWS.
 pub const CAPABILITIES: [&str; 1] = ["ecs.capability.execution-role-awslogs"];
 
 /// The name of the log driver.
@@ -53,7 +54,7 @@ pub struct Parts {
     pub runtime: Arc<dyn Runtime>,
     /// Stores how far each log has been sent.
     pub ledger: Arc<Ledger>,
-    /// The log positions that were in the ledger when the agent started.
+    /// The log positions that were stored on disk when the agent started.
     pub remembered: Vec<LogProgress>,
     /// The controllers, which receive all logs.
     pub controllers: Arc<Controllers>,
@@ -61,7 +62,7 @@ pub struct Parts {
     pub collector: Option<collector::Target>,
     /// The host attributes that are sent to the collector with the logs.
     pub host: collector::Host,
-    /// The source of the observed time of log records.
+    /// The clock that provides the observed timestamp of OpenTelemetry log records.
     pub clock: Clock,
     /// Jitter for the retry backoff.
     pub entropy: Entropy,
@@ -98,7 +99,7 @@ impl Logs {
     }
 
     /// Resumes shipping the logs that a previous run of the agent followed. If the runtime cannot list the containers,
-    /// their logs resume when the container or the agent next starts.
+    /// each log resumes only when its container or the agent next starts.
     pub async fn resume(&self) {
         let listed = match self.runtime.list().await {
             Ok(listed) => listed,
@@ -146,8 +147,9 @@ impl Logs {
         self.pipelines().for_each(|pipeline| pipeline.ended(runtime_id));
     }
 
-    /// Returns whether the removal of a container must wait because its log is not fully sent. There is no deadline for
-    /// the controllers. A collector gets [`limits::COLLECTOR_PATIENCE`], counted from the first call for the container.
+    /// Returns whether the removal of a container must wait because its log is not fully sent. The wait for the
+    /// controllers has no deadline. The wait for the OpenTelemetry collector ends [`limits::COLLECTOR_PATIENCE`] after
+    /// the first call for the container.
     #[must_use]
     pub fn holds(&self, runtime_id: &str) -> bool {
         if self.archive.is_followed(runtime_id) {

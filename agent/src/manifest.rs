@@ -41,8 +41,8 @@ pub struct DesiredTask {
     pub builtin_images: BuiltinImages,
 }
 
-/// References to images in the built-in registry. All values compare equal: a repository can be created or deleted
-/// while the generation stays the same, and that must not make the ledger reject the manifest.
+/// References to images in the built-in registry. All values of this type compare equal. A repository can be created or
+/// deleted without changing the manifest's generation, and the agent must not reject the manifest for that difference.
 #[derive(Debug, Default)]
 pub struct BuiltinImages(Vec<String>);
 
@@ -62,7 +62,8 @@ pub struct Difference {
     pub added: Vec<Arc<DesiredTask>>,
     /// Known tasks that must be stopped.
     pub stopped: Vec<String>,
-    /// Known tasks that should keep running, including orphans that turn out to be in the desired set.
+    /// Known tasks that should keep running. This includes tasks that were missing from an earlier manifest but are in
+    /// the desired set.
     pub wanted: Vec<String>,
     /// Known tasks that are not in the desired set.
     pub removed: Vec<String>,
@@ -122,7 +123,7 @@ impl DesiredTask {
         }
     }
 
-    /// Converts the task to the message that the ledger stores.
+    /// Converts the task to the protobuf message that is stored in the agent's on-disk ledger.
     #[must_use]
     pub fn to_message(&self) -> wire::ManifestTask {
         let status =

@@ -45,13 +45,13 @@ mod upstream;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 
-/// Changes within this interval are sent to the resolver process together. Also the polling interval while that process
-/// starts or exits.
+/// DNS changes within this interval are sent to the resolver process as one batch. The agent also polls at this
+/// interval while it waits for that process to start or exit.
 const PACE: Duration = Duration::from_millis(20);
 /// Interval between checks that the resolver process is alive, and the minimum interval between writes of the table to
 /// disk.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-/// The interval between writes of the DNS table grows by one [`LOOK_PERIOD`] for every this many bytes of its size.
+/// Large DNS tables are written to disk less often: each multiple of this size adds one [`LOOK_PERIOD`] between writes.
 const BYTES_PER_PERIOD: usize = 1 << 20;
 /// Maximum number of updates that are queued for the resolver process. Beyond that, the whole table is sent instead.
 const UPDATES: usize = 64;
@@ -137,7 +137,8 @@ impl Names {
         self.told.lock().clone()
     }
 
-    /// Marks the current names in these partitions of the table as deleted, in an update that replaces the partitions.
+    /// Prepares an update that replaces whole partitions of the DNS table, by marking the names now in those partitions
+    /// as deleted.
     pub(crate) fn add_replaced(&self, parts: &[u32], news: &mut wire::Names) {
         add_replaced(&self.told.lock(), parts, news);
     }
@@ -167,7 +168,8 @@ impl Names {
 
     async fn run(&self) {
         let mut told = false;
-        // Always start a new resolver, because a running one may be of another version.
+        // Always start a new resolver, because a resolver that is already running may come from another version of the
+        // agent.
         let mut child = self.begin().await;
         let (mut write_at, mut is_written) = (Instant::now() + LOOK_PERIOD, true);
         loop {
@@ -215,8 +217,8 @@ impl Names {
         }
     }
 
-    /// Sends the pending updates or the whole table to the resolver process. Only a process that this agent started is
-    /// known to support incremental updates.
+    /// Sends the pending updates or the whole table to the resolver process. Incremental updates go only to a resolver
+    /// that this agent started (`is_own`), because others may not support them.
     async fn tell(&self, is_own: bool) -> std::io::Result<()> {
         let (updates, table) = {
             let told = self.told.lock();

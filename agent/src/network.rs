@@ -338,8 +338,8 @@ impl Network {
         self.state.lock().names = Some(names);
     }
 
-    /// Records the addresses of `servers`, and returns the instance attribute that lists all addresses that tasks must
-    /// not be assigned.
+    /// Records the addresses of `servers`. Returns the instance attribute that lists every address that must not be
+    /// assigned to a task.
     pub(crate) fn host_networks(&self, servers: Vec<Ipv4Addr>) -> ecs::Attribute {
         let reserved = &mut self.state.lock().reserved;
         reserved.servers = servers.into_iter().collect();

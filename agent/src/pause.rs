@@ -1,9 +1,9 @@
-//! Pause containers: idle containers that hold the namespaces which the containers of one task share. A task has one if
-//! it has its own IP address ([`crate::network`]), or if its definition shares the process namespace (`pidMode`) or the
-//! IPC namespace (`ipcMode`).
+//! Pause containers: idle containers that hold a task's shared namespaces. A task has one if it has its own IP address
+//! ([`crate::network`]), or if its definition shares the process namespace (`pidMode`) or the IPC namespace
+//! (`ipcMode`).
 //!
 //! A pause container is created before the first container of its task, and removed after the last one has exited. Its
-//! labels record the task and the address, from which a restarted agent recovers them.
+//! labels record the task and its IP address, so that a restarted agent can recover both.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -180,7 +180,7 @@ impl Pauses {
         of_tasks.get(task_id).filter(|pause| pause.address.is_some())?.holder.as_ref()?.pid
     }
 
-    /// Returns the task that a pause or sandbox container belongs to, unless that task has ended.
+    /// Returns the task that owns a pause container or a sandbox container, unless that task has ended.
     pub(crate) fn task_of(&self, runtime_id: &str) -> Option<String> {
         let of_tasks = self.of_tasks.lock();
         let is_it = |pause: &Pause| {

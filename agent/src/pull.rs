@@ -45,7 +45,7 @@ pub struct Registry {
     pub shutdown: Shutdown,
 }
 
-/// Why an image was not resolved.
+/// The reason why an image of the built-in registry could not be resolved to a digest.
 #[derive(Debug)]
 pub(crate) enum Unresolved {
     /// The workload may not use the image, even if it is cached.
@@ -57,7 +57,7 @@ pub(crate) enum Unresolved {
 // === impl Registry ===
 
 impl Registry {
-    /// Identifies an image and its workload to the controllers.
+    /// Builds the message that tells the controllers which image a workload on this instance wants to use.
     pub(crate) fn image_use(&self, image: &str, workload: Workload) -> wire::ImageUse {
         let container_instance_id = self.instance_id.clone();
         wire::ImageUse { container_instance_id, image: image.to_owned(), workload: Some(workload) }
@@ -113,8 +113,8 @@ impl Registry {
             (format!("{}@{digest}", endpoint.repository()), image_name::by_digest(image, digest));
         let pull = async {
             match runtime.pull_as(&from, endpoint.credentials(), &name, progress).await {
-                // Retry once. Docker shares a layer's download among concurrent pulls, so it may have used the endpoint
-                // of an abandoned pull.
+                // Retry once. Docker shares a layer's download among concurrent pulls, so it may have connected to the
+                // closed loopback endpoint of an abandoned pull.
                 Err(Error::Refused(text))
                     if text.contains("connection refused") && endpoint.was_reached() =>
                 {
@@ -140,8 +140,8 @@ impl Registry {
         })
     }
 
-    /// Creates the source for one pull. It has separate connections, so that layer downloads do not delay the session's
-    /// heartbeats.
+    /// Creates the client that downloads the image for one pull. It has its own controller connections, so that layer
+    /// downloads do not delay the session's heartbeats.
     fn source(&self, image_use: &wire::ImageUse) -> Source {
         let channels = self.controllers.names().into_iter().map(|address| self.channels.apart(&address));
         Source::new(channels, &self.signer, image_use.clone(), self.entropy.clone())

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::limits;
 
-/// Task reports and stop candidates that no controller has received yet.
+/// Task reports, and proposals to stop tasks that are not in the manifest, that no controller has received yet.
 #[derive(Debug, Default)]
 pub struct Outbox {
     state: Mutex<State>,
@@ -45,7 +45,7 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Queues the tasks that the agent proposes to stop, replacing any candidates that were not sent yet.
+    /// Queues the tasks that the agent proposes to stop, replacing any earlier proposal that was not sent yet.
     pub fn offer(&self, generation: u64, task_ids: Vec<String>, services: BTreeMap<String, String>) {
         let candidates =
             (!task_ids.is_empty()).then_some(wire::StopCandidates { generation, task_ids, services });

@@ -46,9 +46,11 @@ pub mod label {
     pub const TASK: &str = "berth.task";
     /// Group of the task, such as `service:web`.
     pub const GROUP: &str = "berth.group";
-    /// Id of the task whose namespaces this pause container holds. It is not one of the task's own containers.
+    /// Marks a pause container, and gives the id of the task whose namespaces it holds. A pause container is not one of
+    /// the task's own containers.
     pub const PAUSE: &str = "berth.pause";
-    /// Id of the task whose sandbox has this container as its first. It is not one of the task's own containers.
+    /// Marks the first container of a gVisor sandbox, and gives the id of the sandbox's task. That container is not one
+    /// of the task's own containers.
     pub const SANDBOX: &str = "berth.sandbox";
     /// The names of the task's persistent volumes, separated by commas.
     pub const VOLUMES: &str = "berth.volumes";
@@ -159,7 +161,7 @@ pub struct Launch {
     pub labels: BTreeMap<String, String>,
     /// The container definition, with overrides applied.
     pub definition: ecs::ContainerDefinition,
-    /// Never [`ecs::NetworkMode::Unspecified`].
+    /// The container's network mode. Never [`ecs::NetworkMode::Unspecified`].
     pub network_mode: ecs::NetworkMode,
     /// The container whose namespaces this container joins: the network namespace in `awsvpc` mode, and the process and
     /// IPC namespaces if `pid_mode` and `ipc_mode` say so.
@@ -170,7 +172,7 @@ pub struct Launch {
     pub pid_mode: ecs::PidMode,
     /// The IPC namespace that the container uses.
     pub ipc_mode: ecs::IpcMode,
-    /// The runtime's name for the limits that the container shares with the other containers of its task, from
+    /// The runtime's name for the task-level limits that apply to this container, as returned by
     /// [`Runtime::limit_task`].
     pub limited_by: Option<String>,
     /// CPU shares, already clamped to the runtime's range.
@@ -189,8 +191,8 @@ pub struct Launch {
     pub volumes_from: Vec<String>,
     /// The host directories and volumes to mount.
     pub mounts: Vec<Mount>,
-    /// Host ports that must not be chosen for the container's port ranges, because other containers have them or may
-    /// get them.
+    /// Host ports that must not be chosen for the container's port ranges, because other containers use them or may do
+    /// so later.
     pub taken_ports: Arc<Requirements>,
     /// Files that the agent created on the host for the container. They must exist whenever it starts.
     pub files: Vec<Mount>,
@@ -345,7 +347,8 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn probe(&self) -> Result<(), Error> {
         self.list().await.map(drop)
     }
-    /// Whether a create, start or stop is overdue and no container has started since.
+    /// Returns whether the runtime is stalled: a call to create, start or stop a container is overdue, and no container
+    /// has started since.
     fn is_stalled(&self) -> bool {
         false
     }
@@ -360,7 +363,7 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
         credentials: Option<&RegistryCredentials>,
         progress: &PullProgress,
     ) -> Result<(), Error>;
-    /// Pulls `from`, a digest at the agent's loopback registry, and stores the image as `name` only.
+    /// Pulls `from`, a digest reference at the agent's loopback registry. Afterwards the image's only name is `name`.
     async fn pull_as(
         &self,
         from: &str,

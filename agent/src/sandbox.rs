@@ -28,18 +28,19 @@ use serde_json::{Map, Value, json};
 pub const RUNTIME: &str = "berth-sandbox";
 /// The first argument that makes the agent binary act as the sandbox runtime.
 pub const COMMAND: &str = "sandbox-runtime";
-/// The environment variable that selects a container's sandbox: the id of the container whose sandbox to join, or empty
-/// for a new sandbox. It is removed before the container's processes start.
+/// The environment variable that selects a container's sandbox. Its value is the id of a container whose sandbox to
+/// join, or empty for a new sandbox. The variable is removed before the container's processes start.
 pub const VARIABLE: &str = "BERTH_SANDBOX";
 
 /// The option that gives the path of `runsc`. It precedes the runc arguments.
 const PROGRAM: &str = "--runsc";
 /// The internal command that runs a container's supervisor process.
 const KEEP: &str = "keep";
-/// The `runsc` flags that make a container's writes go to the host's file system, where Docker reads and measures them.
+/// The `runsc` flags that send a container's writes to the host's file system, where Docker can read and measure them.
 const FLAGS: [&str; 2] = ["--overlay2=none", "--file-access=shared"];
 
-/// The socket in the container's bundle directory on which its supervisor listens until the container starts.
+/// The socket on which a container's supervisor process listens until the container starts. It is in the container's
+/// bundle directory.
 const SOCKET: &str = "keeper";
 /// The annotations from which `runsc` determines a container's sandbox.
 const KIND: &str = "io.kubernetes.cri.container-type";
@@ -229,8 +230,8 @@ impl Call {
     }
 }
 
-/// Sends an order to the supervisor of a container that has not started, and returns its reply. Returns `None` if no
-/// supervisor is listening.
+/// Sends a command to the supervisor process of a container that has not started, and returns the reply. Returns `None`
+/// if no supervisor is listening.
 fn ask(bundle: &Path, order: u8) -> Option<u8> {
     // Use a relative path, because the bundle's full path is too long for a Unix socket address.
     std::env::set_current_dir(bundle).ok()?;

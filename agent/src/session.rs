@@ -57,7 +57,7 @@ use resume::Retained;
 pub struct Parts {
     /// The configured controller addresses, as `host:port`.
     pub controllers: Vec<String>,
-    /// The controller addresses that were learned from a controller before this agent started.
+    /// The controller addresses that the agent's previous run learned from a controller.
     pub controllers_told: Vec<String>,
     /// The gRPC channels to the controllers.
     pub channels: Arc<Channels>,
@@ -89,7 +89,7 @@ pub struct Parts {
     pub conduits: Conduits,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
-    /// The host's lease from the controllers, which fenced tasks need in order to run.
+    /// The host's lease from the controllers. Tasks of `atMostOne` services need it in order to run.
     pub lease: Arc<Lease>,
     /// The host's image pulls and prefetches.
     pub images: Arc<Images>,
@@ -118,7 +118,8 @@ pub struct Session {
 /// The reason why a session ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The ledger cannot be written. This is fatal, because the agent must not act on anything it cannot store.
+    /// The agent's on-disk task ledger cannot be written. This is fatal, because the agent must not act on anything it
+    /// cannot store.
     #[error(transparent)]
     Ledger(#[from] ledger::Error),
     /// The controller rejected the call, or the connection broke.

@@ -230,7 +230,7 @@ impl Task {
                 }
                 Step::Stop(cause) => self.record_cause(cause, now_ms),
                 Step::Finish => self.finish(now_ms),
-                // Until the task is admitted, only the actions that stop it may run.
+                // Until the task's resources are reserved, only the actions that stop it may run.
                 Step::Act(_) if !self.is_admitted && self.stopping.is_none() => break,
                 Step::Act(acts) => {
                     for (at, action) in acts {
@@ -293,7 +293,7 @@ impl Task {
         self.note_running(now_ms);
     }
 
-    /// Returns true, only once, when the caller should start polling the task's ports for a listener.
+    /// Returns whether the caller should now start polling the task's ports for a listener. Returns true only once.
     pub fn begins_to_wait(&mut self) -> bool {
         let is_due = self.waiting == Waiting::No && !self.desired.awaited_ports.is_empty();
         let begins = is_due && self.times.started.is_none() && self.stopping.is_none() && self.is_up();
@@ -340,8 +340,8 @@ impl Task {
         self.acknowledged = self.acknowledged.max(version);
     }
 
-    /// Returns whether the task can be forgotten: it has stopped, its last report is acknowledged, and it has left the
-    /// manifest.
+    /// Returns whether the agent can drop its record of the task: the task has stopped, its last report is
+    /// acknowledged, and it has left the manifest.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.is_finished

@@ -105,7 +105,7 @@ impl Watcher {
                 () = token.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            // Abandon the sampling round at shutdown, because it takes seconds if Docker is busy. Its remaining samples
+            // Abandon the sampling pass at shutdown, because it takes seconds if Docker is busy. Its remaining samples
             // are not needed.
             if token.run_until_cancelled(self.round()).await.is_none() {
                 return;
@@ -190,7 +190,7 @@ impl Usage {
             .collect()
     }
 
-    /// Waits until a sampling round has finished.
+    /// Waits until the next sampling pass over all containers has finished.
     pub(crate) async fn looked(&self) {
         self.looked.notified().await;
     }

@@ -94,7 +94,7 @@ pub struct Parts {
     pub policy: Policy,
     /// The number of calls per second that each access key may make.
     pub calls_per_key: u32,
-    /// The size of the state, in MiB, at which requests that add to it start to be rejected.
+    /// The size limit of the replicated state, in MiB. At this size, requests that add to the state are rejected.
     pub state_budget_mib: u64,
     /// The age at which a host's key is renewed.
     pub host_key_renewal: std::time::Duration,
@@ -148,8 +148,8 @@ pub enum Error {
 // === impl Api ===
 
 impl Api {
-    /// Assembles the API. Callers are authenticated with the access keys in the state, whose secrets `identity`
-    /// unseals.
+    /// Assembles the API. Callers are authenticated with the access keys in the state. `identity` decrypts the secrets
+    /// of those keys.
     pub fn new(parts: Parts, identity: &ClusterIdentity, registry: &mut Registry) -> Result<Self, Error> {
         let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.clone())?;
         let authenticator = Arc::new(authenticator);
@@ -209,12 +209,13 @@ impl Api {
         }
     }
 
-    /// Returns the source of exec streams to containers, including through agent sessions at other controllers.
+    /// Returns the handle that opens exec streams to containers, even if their agent's session is with another
+    /// controller.
     pub(crate) fn conduits(&self) -> Arc<dyn ConduitSource> {
         Arc::clone(&self.handlers.shared().parts.conduits)
     }
 
-    /// Returns the value on which every service implements its handlers.
+    /// Returns the shared `Handlers` value, on which every service implements its gRPC methods.
     pub(crate) fn handlers(&self) -> &Handlers {
         &self.handlers
     }
@@ -224,7 +225,8 @@ impl Api {
         self.handlers.shared().sessions.clone()
     }
 
-    /// Adds health and reflection to `routes` and puts the middleware in front. The layer added last runs first.
+    /// Adds the gRPC health and reflection services to `routes`, and wraps them all in the middleware. The layer added
+    /// last runs first.
     pub(crate) fn routes(
         &self,
         routes: Routes,

@@ -58,7 +58,7 @@ const DRAFT: &str = "unfinished.tmp";
 /// The delay before a failed backup is retried.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// A large backup is synced every this many bytes, because it may share a disk with the Raft log.
+/// The number of bytes after which a large backup is synced again, because it may share a disk with the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
 
 /// Creates a backup of `view`. If `images` is set, the backup includes the blobs that the state references.
@@ -188,8 +188,8 @@ async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result
     tokio::task::spawn_blocking(finish).await.map_err(io::Error::other)?
 }
 
-/// Writes a backup to `path`. It fails if its images would use the free space that the blob store reserves, because the
-/// data directory may be on the same file system.
+/// Writes a backup to `path`. Fails if the backup's images would not leave as much space free as the blob store must,
+/// because the data directory may be on the same file system.
 async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::Result<()> {
     let mut file = tokio::fs::File::create(path).await?;
     let (mut written, mut synced) = (0, None);

@@ -3,10 +3,11 @@
 //! The log archive may use the remaining free space, and shrinks before the reserve is touched: first its oldest events
 //! are deleted, then new events are rejected.
 //!
-//! The audit trail has a fixed share of the disk. Container logs leave some headroom above the reserve for the trail to
-//! grow into, so logs yield space to the trail and never the reverse.
+//! The audit trail has a fixed share of the disk. Container logs leave some headroom above the reserve for the audit
+//! trail to grow into, so logs yield space to the audit trail and never the reverse.
 //!
-//! Blobs cannot be dropped, so they stop growing first: an upload is rejected while logs and the trail still have room.
+//! Blobs cannot be dropped, so they stop growing first: an upload is rejected while logs and the audit trail still have
+//! room.
 
 use std::io;
 use std::path::Path;
@@ -37,8 +38,7 @@ const AUDIT_PART: u64 = 10;
 /// trimmed.
 const HEADROOM_PART: u64 = 8;
 
-/// Blobs leave half of the reserve free on top of the space that container logs leave free, so that logs always have
-/// some room.
+/// Blobs leave more space free than container logs do, by half of Raft's reserve, so that logs always have some room.
 const LOG_ROOM_PART: u64 = 2;
 
 /// The free space needed in addition to a write's own size, because sled allocates half a MiB at a time.
@@ -91,8 +91,8 @@ impl Space {
         self.free >= floor.saturating_add(bytes)
     }
 
-    /// Returns the size to which a store that currently takes `used` bytes may grow without touching the reserve,
-    /// capped at `most`.
+    /// Returns the size, at most `most`, to which a store may grow without using Raft's reserve. `used` is the store's
+    /// current size.
     pub(crate) fn allowance(self, used: u64, most: u64) -> u64 {
         (used + self.free).saturating_sub(self.reserve()).min(most)
     }

@@ -22,7 +22,8 @@ use crate::region::Chosen;
 
 /// The timeout of a call. It is longer than the time that a write may wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a stored caller or an assumed role stays valid. Revoking its key or deleting its role ends it sooner.
+/// How long a caller that is stored in the state, or an assumed role, stays valid. Revoking the access key or deleting
+/// the role invalidates it sooner.
 const SESSION: Duration = Duration::from_secs(24 * 3600);
 
 /// An in-process client of the controller's own API.
@@ -102,8 +103,8 @@ impl Client {
         self.holder(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
     }
 
-    /// Returns a caller that acts as `service` with administrator rights, for a call that was already authorised when
-    /// it was stored.
+    /// Returns a caller that acts as `service` with administrator rights. Use it for a stored call that was authorised
+    /// at the time it was stored.
     #[expect(clippy::unused_self, reason = "only a client makes callers without a principal")]
     pub(crate) fn service(&self, service: &str, region: Option<&Region>) -> Caller {
         Caller::new(Principal::of_key(service, Role::Admin), region)

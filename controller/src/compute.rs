@@ -9,22 +9,23 @@ use std::sync::LazyLock;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// The slots for planners and jobs. They are separate from the slots for requests, so that requests cannot delay a
-/// planner.
+/// The semaphore that limits the concurrent work of planners and jobs. API requests have a separate one, so that they
+/// cannot delay a planner.
 static LEADER: LazyLock<Semaphore> = LazyLock::new(slots);
 static REQUESTS: LazyLock<Semaphore> = LazyLock::new(slots);
 
-/// Runs the work of a planner or a job, as soon as a slot is free.
+/// Runs the work of a planner or a job, as soon as the concurrency limit allows.
 pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(Some(&LEADER), work).await
 }
 
-/// Runs work for an API request, whose cost the client controls, as soon as a slot is free.
+/// Runs work for an API request, as soon as the concurrency limit allows. The client controls the cost of such work.
 pub(crate) async fn run_for_request<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(Some(&REQUESTS), work).await
 }
 
-/// Runs work that must not wait for a slot, such as a routing update. The caller must limit the concurrency.
+/// Runs work immediately, outside the concurrency limits, such as a routing update. The caller must limit the
+/// concurrency.
 pub(crate) async fn run_now<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_in(None, work).await
 }
@@ -48,7 +49,8 @@ fn is_simulated() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
 
-/// Creates one slot per CPU core plus a few more, so that short work does not wait behind a few slow calls.
+/// Creates a semaphore with one permit per CPU core plus a few more, so that short work does not wait behind a few slow
+/// calls.
 fn slots() -> Semaphore {
     Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get) + 4)
 }

@@ -19,7 +19,7 @@ const YAML_BRACKETS: usize = 500;
 pub(crate) struct Size {
     structures: usize,
     values: usize,
-    /// The total length of all strings. Only YAML aliases can make this larger than the request.
+    /// The total length of all strings. It can exceed the size of the request only through YAML aliases.
     bytes: usize,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct TooLarge(usize, &'static str);
 
 /// Parses JSON within the limits.
 pub(crate) fn json(bytes: &[u8]) -> Result<Value, serde_json::Error> {
-    // Measure only long documents, because a shorter one cannot reach a limit.
+    // Measure only long documents, because a short one cannot reach a limit.
     if bytes.len() > 2 * REQUEST_STRUCTURES {
         serde_json::from_slice::<Size>(bytes)?;
     }

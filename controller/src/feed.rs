@@ -28,8 +28,8 @@ pub struct Feed {
 #[derive(Debug, Default)]
 pub struct Recording(Option<broadcast::Receiver<View>>);
 
-/// One reader's position in the sequence of views. It returns only owned views, because holding the channel's guard
-/// across a second read would deadlock with the publisher.
+/// One reader's position in the sequence of views. It returns owned views, because holding the watch channel's lock
+/// guard across a second read would deadlock with the publisher.
 #[derive(Clone, Debug)]
 pub struct Views(watch::Receiver<View>);
 
@@ -97,8 +97,8 @@ pub(crate) fn channel() -> (Publisher, Feed) {
 impl Publisher {
     /// Publishes a view, and its changes since the previous view.
     pub(crate) fn publish(&self, view: View, changes: Vec<Changes>) {
-        // Record the view first, so that a recording has every view that a reader has seen. Sending fails if no
-        // recording is active.
+        // Record the view before publishing it, so that a recording has every view that a reader has seen. Sending
+        // fails if no recording is active.
         drop(self.recorded.send(Arc::clone(&view)));
         self.views.send_replace(view);
         for changes in changes {
@@ -190,8 +190,8 @@ impl Views {
 // === impl Recording ===
 
 impl Recording {
-    /// Returns the oldest recorded view that includes `revision`. The first such view cannot yet contain any
-    /// reconciler's reaction to that revision.
+    /// Returns the oldest recorded view that includes `revision`. The first view with a revision cannot yet contain any
+    /// reconciler's reaction to it.
     pub fn first_with(self, revision: Revision) -> Option<View> {
         let mut views = self.0?;
         loop {

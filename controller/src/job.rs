@@ -47,7 +47,8 @@ pub(crate) struct Job {
     pub(crate) before_round: Option<BeforeRound>,
 }
 
-/// A hook that runs at the start of each round, with the job's name and the key. Simulations use it to inject faults.
+/// A hook that is called before each run of a job, with the job's name and the key of the resource. Simulations use it
+/// to inject faults.
 pub type BeforeRound = Arc<dyn Fn(&'static str, String) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The ACME server that issues certificates.
@@ -61,18 +62,18 @@ pub(crate) struct Acme {
 
 /// One background job.
 pub(crate) trait Worker: Send + Sync + Sized + 'static {
-    /// Identifies one unit of the job's work, such as a stack. A failure affects only its key.
+    /// Identifies one unit of the job's work, such as a stack. A failure affects only that unit.
     type Key: Key;
 
     fn new(job: &Job) -> Self;
 
     fn settings(&self) -> Settings;
 
-    /// Lists the keys that have work to do. This runs often, so it must be quick.
+    /// Lists the keys of the resources (such as stacks) that need work. This function runs often, so it must be quick.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key>;
 
-    /// Does the work for one key, which may have no work left. The future is dropped at any `await` when the leader's
-    /// term ends.
+    /// Does the work for the resource `key`, which may need none by now. The future is dropped at any `await` when the
+    /// leader's term ends.
     fn round(&self, key: Self::Key, now: Timestamp) -> impl Future<Output = Outcome> + Send;
 }
 
@@ -80,9 +81,10 @@ pub(crate) trait Worker: Send + Sync + Sized + 'static {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) name: &'static str,
-    /// The interval at which the job's keys are listed.
+    /// The interval at which the job lists the resources that need work.
     pub(crate) resync: Duration,
-    /// If set, the keys are also listed after a state change, at most this often.
+    /// If set, the job also lists the resources that need work after a state change. The value is the minimum interval
+    /// between two such listings.
     pub(crate) on_change: Option<Duration>,
     pub(crate) concurrency: usize,
     pub(crate) timeout: Duration,
@@ -120,7 +122,7 @@ pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
     Box::new(Running { handle: row.start(epoch), follows_state: on_change.is_some() })
 }
 
-/// Runs `list` on every region, and returns the keys with their regions.
+/// Runs `list` on every region, and returns the listed resource keys, each with its region.
 pub(crate) fn in_regions<K>(view: &View, list: impl Fn(&State) -> Vec<K>) -> Vec<At<K>> {
     let mut keys = Vec::new();
     for state in view.every_region() {

@@ -36,7 +36,7 @@ pub struct HostCredential {
     keyring: Keyring,
 }
 
-/// A guard that lists a session as using a shared key until it is dropped.
+/// A guard that keeps a session in the list of sessions with a shared key, until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Tracked(Keyring, u64);
 
@@ -59,7 +59,7 @@ impl Keyring {
         self.0.file_keys.iter().map(|(key, role)| (key, *role))
     }
 
-    /// Whether a finished rotation has replaced this access key.
+    /// Returns whether a finished key rotation has replaced this access key.
     pub(crate) fn is_retired(&self, key_id: &str) -> bool {
         self.identity().history.retired_key_ids.iter().any(|retired| retired == key_id)
     }
@@ -116,7 +116,8 @@ impl HostCredential {
         }
     }
 
-    /// Fails if the credential's host is revoked or, for a shared key, if shared keys are disabled.
+    /// Fails if the credential's host is revoked. Also fails if the credential is a shared key and shared keys are
+    /// disabled.
     pub(crate) fn check(&self, deployment: &Installation) -> Result<(), ApiError> {
         match self.host() {
             Some(host) => view::active(host, deployment).map(drop),

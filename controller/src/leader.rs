@@ -1,8 +1,8 @@
 //! Runs the reconcilers and jobs of all services for as long as this controller is the leader.
 //!
-//! An epoch is one such period. It begins once this controller has applied everything that earlier leaders committed,
-//! so that no planner sees an older state than its predecessor did. It ends with the leadership, and all its tasks are
-//! dropped.
+//! One period of leadership is called an epoch. It begins once this controller has applied everything that earlier
+//! leaders committed, so that no planner sees an older state than the previous leader's planners did. When the
+//! leadership ends, all tasks of the epoch are dropped.
 
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};

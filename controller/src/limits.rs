@@ -47,14 +47,14 @@ pub const CONCURRENT_CALLS: usize = 1_024;
 pub const OPEN_STREAMS: usize = 512;
 
 /// The default size limit of the replicated state. Beyond it, requests that add to the state get
-/// LimitExceededException. A controller needs about four times as much memory while it writes a snapshot.
+/// LimitExceededException. While it writes a snapshot, a controller needs about four times the state's size in memory.
 pub const STATE_BUDGET_MIB: u64 = 512;
 
 /// The default rate limit of one access key on one controller, in calls per second. Beyond it, calls get
 /// ThrottlingException.
 pub const CALLS_PER_KEY: u32 = 2_000;
 
-/// The burst that an idle access key may use at once, in seconds' worth of its rate limit.
+/// The size of the burst of calls that an idle access key may make, in seconds' worth of its rate limit.
 pub const KEY_BURST_SECONDS: f64 = 2.0;
 
 /// The resolution of an access key's last-used time. A busy key costs one Raft command per interval.
@@ -98,19 +98,19 @@ pub const EVENTS_PER_BATCH: usize = 256;
 pub const LOG_TAIL_BYTES: usize = 16 << 20;
 
 /// The default amount of Raft log data that triggers a snapshot, regardless of the number of entries. A restarting
-/// controller replays up to this much, which takes about a second. sled needs twice as much on disk.
+/// controller replays up to this much, which takes about a second. sled needs twice this amount of disk space.
 pub const LOG_MIB_BEFORE_SNAPSHOT: u64 = 128;
 
-/// After a snapshot, 1/4 of the log size that triggers snapshots is retained for lagging followers. Older entries are
-/// purged, and a follower that needs them gets the snapshot.
+/// After a snapshot, part of the log is retained for lagging followers: 1/4 of the size that triggers a snapshot. Older
+/// entries are purged, and a follower that needs them gets the snapshot.
 pub const LOG_PART_BEHIND_SNAPSHOT: u64 = 4;
 
-/// The number of keys of purged Raft log entries that are deleted in one batch. A concurrent write waits for a few
-/// milliseconds.
+/// The number of sled keys that are deleted in one batch after Raft log entries are purged. A concurrent write waits a
+/// few milliseconds for the batch.
 pub const LOG_SWEEP_KEYS: usize = 512;
 
-/// The maximum size of the log entries in one replication message, not counting the first entry. It takes 40 ms at 100
-/// Mbit/s, well within a heartbeat.
+/// The maximum size of the log entries in one replication message, not counting the first entry. Sending this much
+/// takes 40 ms at 100 Mbit/s, well within a heartbeat.
 pub const APPEND_BYTES: usize = 1 << 19;
 
 /// The size of the chunks in which a snapshot is sent to another controller.
@@ -130,8 +130,9 @@ pub const ENTRY_BYTES: usize = 1 << 18;
 /// The maximum number of commands that are batched into one log entry.
 pub const ENTRY_COMMANDS: usize = 512;
 
-/// The maximum number of log entries that the leader has passed to openraft but not yet applied. A follower has one
-/// message in flight, so one entry in transit and one queued keep it busy. More would only make the batches smaller.
+/// The maximum number of log entries that the leader has passed to openraft but not yet applied. Only one message to a
+/// follower is in flight at a time, so one entry in transit and one queued keep the follower busy. A higher limit would
+/// only make the batches smaller.
 pub const ENTRIES_IN_FLIGHT: usize = 2;
 
 /// How long a follower waits for the response to a forwarded command after the leader's term has ended. Most former
@@ -179,13 +180,14 @@ pub const REPORTS_PER_COMMAND: usize = 500;
 /// largest responses. Source: ELB user guide, "Verify JWTs using an Application Load Balancer".
 pub const WEB_ANSWER_BYTES: usize = 150 << 10;
 
-/// How long an identity provider's cached keys are used, as long as they verify the presented tokens.
+/// How long an identity provider's signing keys are cached. They are fetched again sooner if they fail to verify a
+/// token.
 pub const PROVIDER_KEYS_FRESH: Duration = Duration::from_secs(3_600);
 
 /// The minimum interval between fetches of an identity provider's keys, when a token matches no cached key.
 pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
 
-/// The shortest time between two fetches of a load balancer's JWKS, however many tokens it fails to verify.
+/// The minimum interval between two fetches of a load balancer's JWKS, regardless of how many tokens fail verification.
 pub const JWKS_REFETCH: Duration = Duration::from_secs(10);
 
 /// The timeout for fetching an identity provider's keys.
@@ -234,7 +236,7 @@ pub const LOG_STREAMS: usize = 256;
 /// rejected.
 pub const USAGE_QUESTIONS: usize = 256;
 
-/// How long a deployment has to place its tasks before hosts without one of them prefetch its images.
+/// How long a new deployment has to place its tasks. After that, hosts that have none of its tasks prefetch its images.
 pub const PREFETCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The maximum number of services whose last prefetched deployment is remembered. Beyond it, agents may get duplicate
@@ -313,8 +315,8 @@ pub const ARCHIVE_PAGE_BYTES: usize = 1 << 20;
 /// The maximum number of log streams that are scanned for one page of copied log events.
 pub const ARCHIVE_PAGE_STREAMS: usize = 2_000;
 
-/// The maximum number of log writes in flight to one other controller. Beyond it that controller is skipped, and the
-/// write fails if it then lacks a quorum.
+/// The maximum number of log writes in flight to one other controller. Further writes skip that controller, and fail if
+/// they then lack a quorum.
 pub const ARCHIVE_COPIES: usize = 64;
 
 /// The maximum number of proxy sessions on one controller.
@@ -327,7 +329,7 @@ pub const PROXY_SILENCE: Duration = Duration::from_secs(5);
 /// The maximum number of proxies that receive their initial routing table concurrently. Further proxies wait.
 pub const PROXY_SYNCS: usize = 16;
 
-/// How long a proxy that receives its initial routing table may hold one of the [`PROXY_SYNCS`] slots.
+/// How long a proxy that receives its initial routing table may count against the [`PROXY_SYNCS`] limit.
 pub const PROXY_SYNC_TURN: Duration = Duration::from_secs(2);
 
 /// An update of a routing table is split into messages of about this size.
@@ -350,13 +352,14 @@ pub const METRIC_BATCH_BYTES: usize = 1 << 20;
 pub const CUSTOM_METRICS: usize = 60_000;
 /// The maximum number of custom metrics in one namespace, so that one application cannot use the whole quota.
 pub const METRICS_PER_NAMESPACE: usize = 50_000;
-/// A metric counts against the metric quotas one extra time for every this many bytes of its name and dimensions.
+/// A metric with a long name and dimensions counts as several against the metric quotas: one more for each full
+/// multiple of this many bytes.
 pub const METRIC_KEY_BYTES: usize = 1_024;
 
 /// The maximum number of data points that metric filters may produce in one publishing interval of a second. Further
 /// ones are dropped with a warning.
 pub const FILTERED_POINTS: usize = 10_000;
-/// The maximum number of metrics in one response to a controller that copies the metric store.
+/// The maximum number of metrics in one response, when another controller copies this controller's metric store.
 pub const COPIED_METRICS: usize = 500;
 
 /// The maximum number of permission checks, and of condition key values, for one request. A request with more is
@@ -392,13 +395,15 @@ pub const IMAGE_DOWNLOADS: usize = 32;
 /// The maximum number of active and queued blob downloads: enough for 1,000 hosts with four pulls of three layers each.
 /// Beyond it, agents try another controller.
 pub const IMAGE_DOWNLOAD_REQUESTS: usize = 12_000;
-/// After this many bytes, a blob download yields its slot to a waiting download.
+/// The number of bytes after which a blob download lets a waiting download take its turn.
 pub const IMAGE_SLICE_BYTES: usize = 8 << 20;
 /// The maximum message size of a blob download.
 pub const IMAGE_CHUNK_BYTES: usize = 256 << 10;
-/// A blob download loses its slot if its agent does not read, or its blob does not open, for this long.
+/// The time after which a stalled blob download loses its turn to send. A download stalls if its agent does not read or
+/// its blob does not open.
 pub const IMAGE_SLOT_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A download fails, and its agent tries another controller, if the blob store returns nothing for this long.
+/// How long the blob store may return nothing during a download. After that, the download fails and its agent tries
+/// another controller.
 pub const IMAGE_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between heartbeats to an agent while its blob download has no data to send.
 pub const IMAGE_HEARTBEAT: Duration = Duration::from_secs(5);

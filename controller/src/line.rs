@@ -50,8 +50,8 @@ impl Line {
         self.sink.send(frame).await
     }
 
-    /// Splits the connection for relaying to another controller: into its incoming frames as peer messages, and a sink
-    /// for the replies.
+    /// Splits the connection, for relaying to another controller. Returns its incoming frames as peer messages, and a
+    /// sink for the replies.
     pub(crate) fn pass_on(
         self,
     ) -> (impl Stream<Item = pb::ChannelFrame> + Send + 'static, impl Sink<Frame, Error = Error> + Send) {

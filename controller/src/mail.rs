@@ -63,7 +63,7 @@ pub(crate) enum Error {
     Settings(String),
     #[error("cannot compose the email: {0}")]
     Message(String),
-    /// Not marked as a `source`, because lettre's message already includes its cause.
+    /// An SMTP error. It is not marked as a `source`, because lettre's message already includes its cause.
     #[error("the SMTP server did not accept the email: {0}")]
     Smtp(lettre::transport::smtp::Error),
     #[error("the SMTP server did not respond within {WEB_TIMEOUT:?}")]
@@ -179,8 +179,8 @@ impl Config {
 // === impl Error ===
 
 impl Error {
-    /// Returns whether a retry may succeed. That includes missing or wrong settings, which the operator can correct
-    /// meanwhile.
+    /// Returns whether a retry may succeed. Missing or wrong settings count as temporary, because the operator can
+    /// correct them meanwhile.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::NotConfigured | Self::Settings(_) | Self::Timeout => true,

@@ -43,7 +43,7 @@ pub enum ProposeError {
     /// The command was not proposed, because too many proposals are in progress.
     #[error("too many proposals are in progress")]
     Overloaded,
-    /// The command was not proposed, because a controller with an older version might not understand it.
+    /// The command was not proposed, because a controller that runs an older Berth release might not understand it.
     #[error("some controllers run an older version that does not support this feature")]
     TooNew,
     /// The command was not proposed, because the only controller has no space left in this directory.
@@ -84,7 +84,7 @@ impl Proposer {
         let envelope = self.seal(command)?;
         let (revision, reply) = self.attempt_until(envelope, deadline).await?;
         // Wait until this controller has applied the command. The outcome is already known, so respond at the deadline
-        // regardless.
+        // even if it has not.
         let seen = tokio::time::timeout_at(deadline, self.consensus.feed().wait_for_revision(revision)).await;
         if !matches!(seen, Ok(Ok(_))) {
             debug!(revision, "responding before this controller has applied the revision");
@@ -112,7 +112,7 @@ impl Proposer {
         }
     }
 
-    /// Returns the current cluster time, with which the next command would be stamped.
+    /// Returns the current cluster time, which the next command would get as its timestamp.
     pub(crate) fn now(&self) -> Timestamp {
         self.consensus.now()
     }

@@ -137,8 +137,8 @@ impl Endpoint {
         }
     }
 
-    /// Builds the endpoint's routes. `beside` adds the other routes of the same port. S3 requests are intercepted
-    /// first, because an object key can be any path.
+    /// Builds the endpoint's routes. `beside` adds the other routes that are served on the same port. S3 requests are
+    /// intercepted first, because an object key can be any path.
     pub fn into_routes(self, beside: impl FnOnce(Routes) -> Routes) -> Routes {
         let channels =
             Router::new().route(channel::PATH, any(channel::connect)).with_state(Arc::clone(&self.channels));

@@ -1,7 +1,7 @@
 //! Runs the leader's reconcilers. Each service lists its reconcilers in its definition.
 //!
-//! A round takes the newest view, calls the planner, proposes the planned commands, and waits until they are applied,
-//! so that the next round sees them. A round is not given the reason why its key was woken.
+//! A reconcile run takes the newest view, calls the planner, proposes the planned commands, and waits until they are
+//! applied, so that the next run sees them. A run is not told why it was triggered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,14 +26,15 @@ use crate::feed::Changes;
 use crate::proposer::{ProposeError, Proposer};
 use crate::store::metrics::OfRegion;
 
-/// The delay before the next round after a proposal has failed.
+/// The delay before the next reconcile run after a proposal has failed.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Returns how long each connected instance of a region has had no heartbeat, and the lost instances that have one
-/// again.
+/// A function that returns how long each connected instance of a region has had no heartbeat. It also returns the lost
+/// instances that are sending heartbeats again.
 pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<InstanceId>) + Send + Sync>;
 
-/// Plans the target health of a region from the reports of its proxies.
+/// A function that turns the reports of a region's proxies into commands that update the health of load balancer
+/// targets.
 pub type Sight = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
 
 /// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
@@ -48,7 +49,7 @@ pub type GroupLoads = Arc<dyn Fn(&State, &str, Timestamp) -> Vec<Sample> + Send 
 /// Returns the metrics of a region.
 pub type Measured = Arc<dyn Fn(&State) -> OfRegion + Send + Sync>;
 
-/// The dependencies of every reconciler round.
+/// The dependencies of every reconcile run.
 #[derive(Clone)]
 pub struct Context {
     /// Returns the newest view of the state.
@@ -61,7 +62,7 @@ pub struct Context {
     pub policy: Policy,
     /// Reports which instances have stopped sending heartbeats.
     pub liveness: Liveness,
-    /// Plans the health of load balancer targets.
+    /// Returns the commands that update the health of load balancer targets.
     pub sight: Sight,
     /// Lists the proxies that can hold the virtual IPs of load balancers.
     pub holders: Holders,
@@ -73,27 +74,28 @@ pub struct Context {
     pub measured: Measured,
 }
 
-/// A reconciler key together with its region, because a planner sees only one region.
+/// The key of a reconciled resource (such as one service) together with its region, because a planner sees only one
+/// region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct At<K> {
-    /// `None` means the installation's home region.
+    /// The resource's region. `None` is the installation's home region.
     pub(crate) region: Option<Region>,
     pub(crate) key: K,
 }
 
-/// The only key of a reconciler that checks a whole region in each round.
+/// The key for a reconciler that checks a whole region in each run, instead of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Everything;
 
-/// The running reconcilers of a service. Each also runs at its own interval, so wake-ups are optional.
+/// The running reconcilers of a service. Each also runs at its own interval, so it need not be notified of changes.
 pub(crate) trait Group: std::fmt::Debug + Send + Sync {
     /// Returns the latest status of each reconciler.
     fn statuses(&self) -> Vec<Status>;
 
-    /// Wakes the keys that a change in this region affects.
+    /// Triggers a reconcile run for each resource that a change in this region affects.
     fn wake(&self, _view: &State, _change: &Change) {}
 
-    /// Wakes all keys, because changes were missed.
+    /// Triggers a reconcile run for every resource, because changes were missed.
     fn wake_all(&self) {}
 
     /// Notifies the reconcilers of a new view. Many commands produce no [`Change`].
@@ -110,8 +112,8 @@ pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 // === impl Context ===
 
 impl Context {
-    /// Runs a planner of age-based deletions. The planner is given expiry time, and its wake-up time is converted back
-    /// to cluster time.
+    /// Runs a planner of age-based deletions. The planner is given expiry time, which lags behind cluster time after a
+    /// clock jump. Its wake-up time is converted back to cluster time.
     pub(crate) fn expire(&self, plan: impl FnOnce(Timestamp) -> Plan) -> Plan {
         let (expiry, now) = (self.proposer.expiry_time(), self.proposer.now());
         let plan = plan(expiry);
@@ -131,7 +133,7 @@ impl Reconcilers {
         self.0.iter().for_each(|group| group.view_changed());
     }
 
-    /// Wakes the keys that these changes affect.
+    /// Triggers a reconcile run for each resource that these changes affect.
     pub fn wake(&self, view: &View, changes: &Changes) {
         let view = view.in_region(changes.region.as_ref());
         for change in changes.changes.iter() {
@@ -139,7 +141,7 @@ impl Reconcilers {
         }
     }
 
-    /// Wakes all keys, because changes were missed.
+    /// Triggers a reconcile run for every resource, because changes were missed.
     pub fn wake_all(&self) {
         self.0.iter().for_each(|group| group.wake_all());
     }
@@ -193,8 +195,8 @@ pub(crate) fn row<K: berth_process::reconcile::Key>(
     Row::new(name, resync, keys, move |key| round(context.clone(), Arc::clone(&planning), key, plan))
 }
 
-/// Marks a key while its planner runs. A hanging planner cannot be cancelled, so the mark outlives the round and stops
-/// retries from occupying more threads.
+/// A guard that records a resource as being planned. A hanging planner cannot be cancelled, so the guard outlives the
+/// reconcile run and stops retries from occupying more threads.
 struct Planning<K: Ord>(Arc<Mutex<BTreeSet<K>>>, K);
 
 impl<K: Ord> Drop for Planning<K> {
@@ -203,7 +205,7 @@ impl<K: Ord> Drop for Planning<K> {
     }
 }
 
-/// Runs one reconciler round for `key`: plans on the newest view and proposes the commands.
+/// Reconciles the resource `key` once: plans on the newest view and proposes the commands.
 async fn round<K: berth_process::reconcile::Key>(
     context: Context,
     planning: Arc<Mutex<BTreeSet<At<K>>>>,
@@ -239,9 +241,9 @@ async fn round<K: berth_process::reconcile::Key>(
 
 /// The result of proposing the commands of a plan.
 enum Carried {
-    /// The state has changed, so another round is needed.
+    /// The state has changed, so another reconcile run is needed.
     Applied,
-    /// The state has not changed, so another round would produce the same plan.
+    /// The state has not changed, so another reconcile run would produce the same plan.
     Unchanged,
     /// A proposal failed with this error.
     Failed(String),
@@ -255,7 +257,7 @@ async fn carry_out(proposer: &Proposer, commands: Vec<Command>) -> Carried {
         match reply {
             Ok((_, Applied::Unchanged)) => {}
             Ok((_, Applied::Applied | Applied::Started { .. })) => changed = true,
-            // The desired state changed after planning. The next round plans on the new state.
+            // The desired state changed after planning. The next reconcile run plans on the new state.
             Err(ProposeError::Rejected(rejection)) => {
                 tracing::debug!(%rejection, "a planned command was rejected");
                 changed = true;

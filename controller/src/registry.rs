@@ -1,8 +1,8 @@
 //! The OCI Distribution API 1.1, below `/v2/` on the AWS port.
 //!
-//! Every request becomes a call of the ECR operation that AWS authorises it by, made in-process as the client's principal.
-//! Policies, rate limits and the audit trail therefore apply unchanged. Only the bytes of layers bypass the API: they are
-//! streamed between the connection and the blob store after the call has succeeded.
+//! AWS authorises each registry request as an ECR operation. Berth calls that operation in-process, as the client's
+//! principal. Policies, rate limits and the audit trail therefore apply unchanged. Only the bytes of layers bypass the
+//! API: they are streamed between the connection and the blob store after the call has succeeded.
 
 use std::sync::Arc;
 

@@ -52,7 +52,7 @@ pub struct News {
 #[derive(Debug, Default)]
 struct Series {
     samples: VecDeque<Sample>,
-    /// The request counter of each proxy and target group at the time of the last sample, which is `looked`.
+    /// The request counter of each proxy and target group, as of the last sample. `looked` is the time of that sample.
     requests: BTreeMap<(String, Arc<str>), u64>,
     looked: Option<Instant>,
 }
@@ -186,7 +186,7 @@ impl Samples {
 // === impl Series ===
 
 impl Series {
-    /// Returns whether the service was sampled within `WINDOW`. It is not if its auto scaling has stopped.
+    /// Returns whether the service was sampled within `WINDOW`. Sampling ends when the service's auto scaling stops.
     fn is_current(&self) -> bool {
         self.looked.is_some_and(|looked| looked.elapsed() < WINDOW)
     }

@@ -188,8 +188,8 @@ impl Sessions {
         }
     }
 
-    /// Returns the minimum time between two updates that go to every session. It grows with the number of sessions, so
-    /// that constant changes use a bounded share of the CPU.
+    /// Returns the minimum time between two updates that go to every session. The time grows with the number of
+    /// sessions, so that even continuous changes use a bounded share of the CPU.
     fn broadcast_pause(&self) -> Duration {
         let sessions = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
         BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_PAUSE, BROADCAST_PAUSE)
@@ -215,7 +215,8 @@ impl Sessions {
         Ok(self.consensus.linearize().await?.in_region(region))
     }
 
-    /// Registers the container instance that a hello describes, unless the state already has the same registration.
+    /// Registers the container instance that an agent's `Hello` message describes, unless the state already has the
+    /// same registration.
     async fn register(&self, region: Option<&Region>, hello: &pb::Hello) -> Result<InstanceId, Status> {
         let mut races = 0;
         loop {
@@ -240,8 +241,8 @@ impl Sessions {
         }
     }
 
-    /// Rebinds to this host the volumes of which it has a newer copy than the state records. Runs before the agent gets
-    /// a manifest.
+    /// Binds a volume to this host if the host's copy is newer than the copy that the state records. Runs before the
+    /// agent gets its task manifest.
     async fn adopt_volumes(
         &self,
         region: Option<&Region>,

@@ -70,7 +70,7 @@ pub struct Environment<L> {
     pub web: Option<Arc<dyn web::Transport>>,
     /// Replaces the machine drivers of `--drivers` in a simulation.
     pub drivers: Option<berth_driver::Drivers>,
-    /// A hook that runs before each round of a background job. Only simulations set it, to inject faults.
+    /// A hook that is called before each run of a background job. Only simulations set it, to inject faults.
     pub before_round: Option<BeforeRound>,
     /// The wall clock.
     pub clock: Clock,

@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// The test's own runtime has a single thread. If the blocking handler ran there, the test would hang.
+    /// The test's own runtime has a single thread. If the blocking handler ran on that thread, the test would hang.
     #[tokio::test]
     async fn a_peer_is_served_while_a_handler_blocks_every_thread() {
         let handlers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();

@@ -134,8 +134,8 @@ impl ProxiesService for Proxies {
         request: Request<Streaming<pb::Report>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let region = Chosen::of(request.extensions()).cloned();
-        // Only the proxy role receives private keys. A proxy with an agent's identity predates certificate support, or
-        // was given the wrong identity file.
+        // Only the proxy role receives private keys. A proxy that uses an agent's identity either predates certificate
+        // support, or was given the wrong identity file.
         let principal = request.extensions().get::<Principal>();
         let has_keys = principal.is_some_and(|principal| principal.role == Role::Proxy);
         let credential = HostCredential::of(request.extensions())?;
@@ -151,8 +151,8 @@ impl ProxiesService for Proxies {
                 "this controller has reached its limit of proxy sessions; try another",
             ));
         }
-        // Wait for a linearizable view, so that the proxy never gets an older routing table than another controller has
-        // sent it.
+        // Wait for a linearizable view, so that the proxy never gets a routing table that is older than the one it got
+        // from another controller.
         let view =
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;

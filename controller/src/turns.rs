@@ -1,9 +1,9 @@
 //! Paces work that hits all sessions at once: sending an update after a change, and reconnecting.
 //!
-//! Sessions share their threads with Raft. If a thousand of them ran at once, heartbeats would wait behind them, the
-//! leader would be replaced, and the reconnects would add more work. So each session waits here for a *turn* instead of
-//! in the runtime's queue, and together they take at most half of one thread's time. A session that waits longer
-//! batches more changes into one update.
+//! Sessions share their threads with Raft. If a thousand sessions ran at once, heartbeats would wait behind them, the
+//! leader would be replaced, and the reconnects would add more work. So each session waits here for a *turn*
+//! (permission to run) instead of in the runtime's queue. Together, sessions take at most half of one thread's time.
+//! The longer a session waits, the more changes it batches into one update.
 //!
 //! A turn does not have to be released, so a session that is blocked by its peer delays no other session.
 
@@ -17,21 +17,21 @@ use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// The number of turns granted at once, before yielding to all other ready tasks.
+/// The number of sessions that are allowed to run at once, before yielding to all other ready tasks.
 const BATCH: usize = 4;
 
-/// After this much work, the granting of turns pauses for as long as the work took.
+/// After sessions have worked for this long, no further session is allowed to run for as long as that work took.
 const BURST: Duration = Duration::from_millis(5);
 
-/// The maximum pause between bursts of turns. It matters after the process was suspended, which looks like a long
-/// burst.
+/// The maximum pause between bursts of session work. It matters after the process was suspended, because a suspension
+/// looks like a long burst.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The queue in which a controller's sessions wait for their turn to run. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Turns(mpsc::UnboundedSender<oneshot::Sender<()>>);
 
-/// A future that resolves when the turn is granted, or with an error at shutdown. Dropping it gives up the position in
+/// A future that resolves when the session may run, or with an error at shutdown. Dropping it gives up the position in
 /// the queue.
 pub(crate) type Turn = oneshot::Receiver<()>;
 
@@ -84,7 +84,7 @@ async fn hand_out(mut queue: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
     let (mut batch, mut pace) = (Vec::new(), Pace::default());
     while queue.recv_many(&mut batch, BATCH).await > 0 {
         for start in batch.drain(..) {
-            // The session that requested this turn may have ended.
+            // The session that was waiting to run may have ended.
             let _ = start.send(());
         }
         pace.give_way().await;

@@ -40,9 +40,10 @@ pub struct Client {
     proxied: reqwest::Client,
     direct: reqwest::Client,
     transport: Option<Arc<dyn Transport>>,
-    /// The host's clock rather than cluster time, because it is compared with dates in outside servers' responses.
+    /// The host's clock. Cluster time is not used, because this time is compared with dates in outside servers'
+    /// responses.
     clock: Clock,
-    /// The URLs that responded with `Retry-After`, and the time until which [`Self::get`] does not request each again.
+    /// The URLs that responded with `Retry-After`, each with the time at which [`Self::get`] may request it again.
     deferred: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 

@@ -159,8 +159,8 @@ impl api::Membership for Members {
                 return Ok(answer.into_inner().controllers);
             }
         }
-        // The leader has the most accurate list. Use the local list if this controller is the leader, or cannot reach
-        // it.
+        // The leader has the most accurate list of controllers. Use the local list if this controller is the leader, or
+        // cannot reach the leader.
         Ok(self.0.controllers())
     }
 

@@ -180,7 +180,8 @@ pub(crate) async fn clusters(client: &Client, names: &[String]) -> Result<Descri
     Ok(all)
 }
 
-/// Returns the ARNs of the cluster's tasks. `stopped` also includes stopped tasks, which are retained for a while.
+/// Returns the ARNs of the cluster's tasks. If `stopped` is set, also includes stopped tasks, which are retained for a
+/// while.
 pub(crate) async fn task_arns(
     session: &Session,
     filter: ListTasksRequest,

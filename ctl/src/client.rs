@@ -39,7 +39,8 @@ pub(crate) use operations::{Operation, StreamOperation};
 /// A channel on which every call is signed.
 pub(crate) type Signed = InterceptedService<Channel, Signature>;
 
-/// The timeout of an ordinary call. It is longer than any non-waiting call takes on a healthy controller.
+/// The timeout of an ordinary call. On a healthy controller, only calls that deliberately wait for something take
+/// longer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout of a transfer, long enough to upload part of an image layer on a slow link or to replicate a large
@@ -49,8 +50,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a call is retried while controllers respond that they are unavailable, as during an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a waiting command retries while no controller responds. Long enough to survive a restart of all
-/// controllers.
+/// How long a command that waits for a result keeps retrying while no controller responds. Long enough to survive a
+/// restart of all controllers.
 const WAIT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The maximum accepted response size. A full description of 100 tasks is far smaller.
@@ -148,8 +149,8 @@ impl Client {
         }
     }
 
-    /// Returns a copy of this client for waiting commands, which keeps retrying while the controllers are briefly
-    /// unreachable.
+    /// Returns a copy of this client that keeps retrying while the controllers are briefly unreachable. Used by
+    /// commands that wait for a result.
     pub(crate) fn patient(&self) -> Self {
         Self { patient: true, ..self.clone() }
     }
@@ -321,7 +322,8 @@ fn outcome<T>(
         Ok(Err(status)) if repeat == Repeat::Safe && is_passing(&status) => {
             Err(Refusal::Elsewhere { reason: cause(&status), unreachable: false })
         }
-        // Another controller's clock may be closer to this host's.
+        // The token was rejected because of clock skew. Try another controller, whose clock may be closer to this
+        // host's.
         Ok(Err(status)) if is_of_clocks(&status) => {
             Err(Refusal::Elsewhere { reason: cause(&status), unreachable: true })
         }
@@ -344,8 +346,8 @@ fn is_of_clocks(status: &Status) -> bool {
 /// Phrases in a controller's error message that indicate clock skew.
 const CLOCKS: [&str; 2] = ["token expired", "check the clocks"];
 
-/// Returns whether an error is transient, so that a retry may succeed: a broken connection (only a status created by
-/// this client has a source), or an unavailable controller.
+/// Returns whether an error is transient, so that a retry may succeed: a broken connection, or an unavailable
+/// controller. A `Status` has a source error only if this client created it for a broken connection.
 fn is_passing(status: &Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }

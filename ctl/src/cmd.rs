@@ -56,8 +56,8 @@ pub(crate) mod up;
 pub(crate) mod volume;
 pub(crate) mod whoami;
 
-/// Runs one command. Each command's future is boxed, or this function's future would be as large as the largest of
-/// them.
+/// Runs one command. Each command's future is boxed, because otherwise this function's future would be as large as the
+/// largest of them.
 pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
     match command {
         Command::Init(init) => init.run(context),

@@ -21,7 +21,7 @@ pub(crate) enum Exit {
     Unreachable,
     /// A wait timed out.
     TimedOut,
-    /// The awaited deployment, task or cluster failed.
+    /// The deployment, task or cluster that the command was waiting for has failed.
     WaitFailed,
     /// The exit code of the container or command, for `berth run` and `berth exec`.
     Container(u8),

@@ -21,8 +21,8 @@ pub(crate) fn read_document(path: &str) -> Result<Value, Failure> {
     parse_document(&text).map_err(|problem| Failure::usage(format!("{}: {problem}", shown(path))))
 }
 
-/// Returns `given`, or else the content of `file` or standard input. A single line loses the trailing newline that an
-/// editor or `echo` adds.
+/// Returns `given`, or else the content of `file` or standard input. If the content is a single line, strips the
+/// trailing newline that an editor or `echo` adds.
 pub(crate) fn value_of(given: Option<String>, file: Option<&str>) -> Result<String, Failure> {
     if let Some(value) = given {
         return Ok(value);

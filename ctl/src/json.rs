@@ -56,7 +56,7 @@ fn spelling(value: &EnumValueDescriptor) -> String {
     }
 }
 
-/// Returns whether the message is written in JSON as the list in its only field.
+/// Returns whether the message is written in JSON as a plain array, which holds the items of its only field.
 fn is_bare_list(message: &MessageDescriptor) -> bool {
     message.options().get_extension(&SCHEMA.bare_list).as_bool() == Some(true)
 }

@@ -1,6 +1,7 @@
 //! Shortens and parses resource names, IDs and ARNs.
 
-/// The number of digits of an ID that tables show. It is unique in practice, and accepted wherever an ID is.
+/// The number of digits of an ID that tables show. A prefix of this length is unique in practice, and is accepted
+/// wherever a full ID is.
 pub(crate) const SHORT_ID: usize = 12;
 
 /// Returns the last part of an ARN: a name, an ID, or `family:revision`. Other text is returned unchanged.

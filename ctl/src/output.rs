@@ -19,13 +19,13 @@ use crate::table::{Surface, Table};
 /// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    // These are not doc comments, because clap would add those to every help text and double its length.
+    // These are not doc comments, because clap would add doc comments to every help text and double its length.
     //
     // Aligned columns for human readers, as many as fit the terminal.
     Table,
     // A table with all columns.
     Wide,
-    // JSON in the shape of the AWS API.
+    // JSON with the same structure as in the AWS API.
     Json,
     Yaml,
     // Only the names or IDs, one per line.
@@ -132,8 +132,8 @@ impl Output {
         inked(self.error_color, ink, text)
     }
 
-    /// Prints a result in the selected format: `message` as JSON or YAML, `names` for `-o name`, or the text from
-    /// `people` for tables.
+    /// Prints a result in the selected format: `message` as JSON or YAML, `names` for `-o name`, or the human-readable
+    /// text from the `people` callback for tables.
     pub(crate) fn result<M: Described>(
         &self,
         message: &M,
@@ -174,7 +174,8 @@ impl Output {
         table.render(self.surface())
     }
 
-    /// Prints one record of a stream: as a line of JSON, as a YAML document, or as the text from `people`.
+    /// Prints one record of a stream: as a line of JSON, as a YAML document, or as the human-readable text from the
+    /// `people` callback.
     pub(crate) fn record<M: Described>(
         &self,
         message: &M,

@@ -23,7 +23,7 @@ pub(crate) fn security_group(session: &Session) -> Vec<ec2::TagSpecification> {
     vec![ec2::TagSpecification { resource_type: Some("security-group".to_owned()), tags }]
 }
 
-/// Returns the name of the session's cluster, which the session may hold as an ARN.
+/// Returns the name of the session's cluster, even if the session identifies the cluster by its ARN.
 fn cluster(session: &Session) -> Option<String> {
     session.cluster.rsplit('/').next().map(str::to_owned)
 }

@@ -17,7 +17,7 @@ use crate::failure::{Failure, OrUsage as _};
 /// The default port of controllers.
 pub(crate) const DEFAULT_PORT: u16 = 7400;
 
-/// The name of the profile that commands use, and `berth init` creates, if no profile is named.
+/// The default profile name. Commands use this profile, and `berth init` creates it, if the user names no other.
 pub(crate) const DEFAULT_PROFILE: &str = "default";
 
 /// The content of `config.toml`: all profiles, and the name of the current one.
@@ -107,8 +107,8 @@ impl Profiles {
         write_private(&path, &text).or_usage(writing)
     }
 
-    /// Returns the name of the selected profile, and the profile if it exists. A missing profile is an error only if it
-    /// was `named`.
+    /// Returns the name of the selected profile, and the profile if it exists. A missing profile is an error only if
+    /// the caller requested it in `named`.
     pub(crate) fn select(&self, named: Option<&str>) -> Result<(String, Option<&Profile>), Failure> {
         if let Some(name) = named {
             return match self.profiles.get(name) {
@@ -220,7 +220,7 @@ fn pem(ca: &str, home: &Path) -> Result<String, Failure> {
 pub(crate) fn normalise(endpoint: &str) -> Result<String, Failure> {
     let bare = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest).trim_end_matches('/');
     let (host, port) = match bare.rsplit_once(':') {
-        // Colons inside an IPv6 address are not a port.
+        // The colons inside an IPv6 address do not introduce a port.
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
         _ => (bare, None),
     };

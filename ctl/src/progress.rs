@@ -63,7 +63,7 @@ impl Progress {
         }
     }
 
-    /// Hides the progress line while `print` runs, so that their output does not mix.
+    /// Hides the progress line while `print` runs, so that the printed text does not mix with it.
     pub(crate) fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.bar {
             Some(bar) => bar.suspend(print),

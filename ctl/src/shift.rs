@@ -20,7 +20,7 @@ use crate::failure::Failure;
 
 /// The resolution of metrics, in seconds.
 const MINUTE_S: i64 = 60;
-/// How often the traffic shift status is refreshed during a wait.
+/// How often the traffic shift status is refreshed while a command waits for a deployment.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The request and error counts of service revisions, by ARN.
@@ -33,12 +33,12 @@ pub(crate) struct Answered {
     errors: f64,
 }
 
-/// A cache of each service's traffic shift status, for the progress line of a wait.
+/// A cache of each service's traffic shift status, for the progress line of a waiting command.
 #[derive(Debug, Default)]
 pub(crate) struct Shifts(BTreeMap<String, (Instant, String)>);
 
-/// Returns the request and error counts since a deployment began, for those of its revisions that have a traffic
-/// weight.
+/// Returns the request and error counts of each revision that has a traffic weight in a deployment. The counts cover
+/// the time since the deployment began.
 pub(crate) async fn answers(
     session: &Session,
     deployment: &ServiceDeployment,
@@ -131,7 +131,8 @@ fn told(deployment: &ServiceDeployment, answers: &Answers) -> String {
 impl fmt::Display for Answered {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = 100.0 * self.errors / self.requests.max(1.0);
-        // Round to two decimals, so that one error in a thousand is visible and no errors is exactly 0.
+        // Round the percentage to two decimals, so that one error in a thousand is visible and zero errors show as
+        // exactly 0.
         let percent = (percent * 100.0).round() / 100.0;
         write!(formatter, "{percent} % of {}", self.requests)
     }

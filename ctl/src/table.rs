@@ -22,13 +22,14 @@ pub(crate) enum Keep {
     Always,
     /// Shown if the terminal is wide enough. The column with the highest number is dropped first.
     IfRoom(u8),
-    /// Like `IfRoom`, for a last column of sentences. It takes the remaining width, and wraps.
+    /// Like `IfRoom`, but for a last column that holds sentences. The column takes the remaining width, and its text
+    /// wraps.
     Sentence(u8),
     /// Shown only with `-o wide`.
     Wide,
 }
 
-/// A table cell: its text, and the tone that determines its colour.
+/// A table cell: its text, and its tone (the kind of status that determines its colour).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
     text: String,
@@ -63,7 +64,7 @@ const GAP: u16 = 2;
 // === impl Cell ===
 
 impl Cell {
-    /// Creates a cell with an explicit tone.
+    /// Creates a cell whose colour is given explicitly by `tone`.
     pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
         Self { text: text.into(), tone }
     }
@@ -83,7 +84,7 @@ impl<T: Into<String>> From<T> for Cell {
 // === impl Tone ===
 
 impl Tone {
-    /// Returns the tone for the status of a task, service, deployment, instance or cluster.
+    /// Returns the tone (colour category) for the status of a task, service, deployment, instance or cluster.
     pub(crate) fn of_status(status: &str) -> Self {
         match status {
             "RUNNING" | "ACTIVE" | "HEALTHY" | "COMPLETED" | "PRIMARY" | "yes" | "running" | "SUCCESSFUL" => {

@@ -14,10 +14,11 @@ use crate::contract::{Create, Description, Error, Machine, State};
 /// The operations that every machine driver implements.
 #[async_trait]
 pub trait Backend: Send + Sync {
-    /// The shapes, images and features that the driver offers.
+    /// Returns the machine types, images and features that the driver offers.
     async fn describe(&self) -> Result<Description, Error>;
 
-    /// Creates a machine. Must be idempotent by token, even if calls overlap or an earlier call was interrupted.
+    /// Creates a machine. Calls with the same machine token must create only one machine, even if they overlap or an
+    /// earlier call was interrupted.
     async fn create(&self, request: &Create) -> Result<Machine, Error>;
 
     /// Returns every machine that belongs to the installation `cluster`. Must return an error rather than a partial

@@ -14,8 +14,8 @@ use flate2::read::MultiGzDecoder;
 use crate::contract::Create;
 use multipart::Part;
 
-/// The maximum size of decompressed user data. Larger user data is passed on still compressed. EC2 allows 16 KiB before
-/// decompression.
+/// The maximum size of decompressed user data. User data that exceeds it is passed to the machine still compressed. EC2
+/// allows 16 KiB before decompression.
 const USER_DATA_BYTES: u64 = 4 << 20;
 
 /// A script that creates `/etc/ecs`, because user data written for ECS appends to a file in that directory.

@@ -14,12 +14,12 @@ use crate::driver::Driver;
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// The shape, zone and image of the machines that the contract check creates, and its timeout.
+/// The machine type, zone and image of the machines that the contract check creates, and the check's timeout.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The machine shape. Defaults to the shape with the least memory.
+    /// The machine type. Defaults to the type with the least memory.
     pub shape: Option<String>,
-    /// The zone. Defaults to the first zone of the chosen shape.
+    /// The zone. Defaults to the first zone that offers the chosen machine type.
     pub zone: Option<String>,
     /// The machine image. Defaults to the driver's first image.
     pub image: Option<String>,
@@ -42,7 +42,7 @@ pub async fn run(driver: &Driver, options: &Options, report: &mut impl FnMut(Ste
     run_until(driver, options, std::future::pending(), report).await
 }
 
-/// Like [`run`], but skips to the cleanup and fails when `stop` completes.
+/// Like [`run`], but if `stop` completes first, the check skips to the cleanup and fails.
 pub async fn run_until(
     driver: &Driver,
     options: &Options,
@@ -52,8 +52,8 @@ pub async fn run_until(
     let cluster = format!("check-{:016x}", Entropy::system().u64());
     let mut check = Check { driver, options, cluster, created: BTreeSet::new() };
     let passed = tokio::select! {
-        // Each token is recorded before `create` is called, so the cleanup also finds machines left by an interrupted
-        // call.
+        // Each machine's token is recorded before `create` is called, so the cleanup also finds machines left by an
+        // interrupted call.
         passed = Box::pin(check.rules(report)) => passed.is_some(),
         () = stop => false,
     };
@@ -205,8 +205,8 @@ impl Check<'_> {
         }
     }
 
-    /// Deletes every machine that the check created. Confirms this with `list` if that call works, because `delete` may
-    /// be the broken call.
+    /// Deletes every machine that the check created. If the driver's `list` works, uses it to confirm the deletions,
+    /// because `delete` itself may be broken.
     async fn clean_up(&self) -> Outcome {
         if self.created.is_empty() {
             return Ok(());
@@ -273,7 +273,7 @@ fn failed(error: Error) -> String {
     format!("error {}: {}", error.code, error.message)
 }
 
-/// Generates a random token in the format that real machines use, which resembles an EC2 instance id.
+/// Generates a random machine token in the format that real machines use, which resembles an EC2 instance id.
 fn new_token() -> String {
     format!("i-0{:016x}", Entropy::system().u64())
 }

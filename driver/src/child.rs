@@ -1,8 +1,8 @@
 //! Runs a child process with a timeout and bounded output.
 //!
-//! The child gets its own process group, which is killed on a timeout or when the future is dropped. Processes that the
-//! child leaves running after it exits are neither killed nor waited for, because they may be a machine that it
-//! started.
+//! The child gets its own process group, which is killed on a timeout or when the future is dropped. Once the child has
+//! exited, this module does not kill or wait for the processes that it left running. They may belong to a machine that
+//! the child started.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -100,8 +100,8 @@ fn name(command: &Command) -> String {
     command.as_std().get_program().to_string_lossy().into_owned()
 }
 
-/// Kills a process group when dropped. The group's leader must not have been reaped, or its id could have been reused
-/// by another group.
+/// Kills a process group when dropped. The group's leader must not have been reaped yet, because another group could
+/// then have reused the id.
 struct Group(Option<Pid>);
 
 impl Drop for Group {

@@ -48,7 +48,7 @@ impl Drivers {
         Self::parse(&text, &base).map_err(|problem| ConfigError::Invalid { path: file.to_owned(), problem })
     }
 
-    /// Drivers that run in this process, for simulations. The first is the default.
+    /// Creates a set of drivers that run in this process, for simulations. The first driver is the default.
     pub fn in_process(backends: BTreeMap<String, Arc<dyn Backend>>) -> Self {
         let driver = |(position, (name, backend))| Driver {
             name,

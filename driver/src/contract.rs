@@ -18,7 +18,7 @@ pub mod feature {
     pub const USER_DATA: &str = "userData";
 }
 
-/// The result of `describe`: the shapes, images and features that a driver offers.
+/// The result of `describe`: the machine types, images and features that a driver offers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Description {
     /// The name of the driver implementation.
@@ -26,7 +26,7 @@ pub struct Description {
     /// The version of the driver implementation.
     #[serde(default)]
     pub version: String,
-    /// The available machine shapes, with one entry per combination of shape and zone.
+    /// The available machine types, with one entry per combination of type and zone.
     pub shapes: Vec<Shape>,
     /// The names of the available machine images. The first is the default.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub struct Description {
 /// A machine size that a driver offers, comparable to an EC2 instance type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
-    /// The shape's name, which is unique within its zone.
+    /// The name of the machine type, which is unique within its zone.
     pub name: String,
     /// The number of vCPUs.
     pub cpu: f64,
@@ -53,13 +53,13 @@ pub struct Shape {
     /// The CPU architecture: `x86_64` or `arm64`.
     #[serde(default = "default_architecture")]
     pub arch: String,
-    /// The zone that offers this shape, or `None` if every zone does.
+    /// The zone that offers this machine type, or `None` if every zone does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The price, relative to the driver's other shapes.
+    /// The price, relative to the driver's other machine types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price: Option<f64>,
-    /// The maximum number of machines of this shape, if there is a limit.
+    /// The maximum number of machines of this type, if there is a limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
 }
@@ -75,7 +75,7 @@ pub struct Create {
     pub token: String,
     /// The Auto Scaling group's name.
     pub group: String,
-    /// The name of a [`Shape`].
+    /// The name of the machine type (a [`Shape`]).
     pub shape: String,
     /// The zone in which the host joins.
     pub zone: String,
@@ -113,7 +113,7 @@ pub struct Join {
 pub struct Machine {
     /// The identifier that the driver assigned to the machine.
     pub id: String,
-    /// The token with which the machine was created. May be empty if the machine does not exist.
+    /// The idempotency token with which the machine was created. May be empty if the machine does not exist.
     #[serde(default)]
     pub token: String,
     pub state: State,
@@ -174,7 +174,7 @@ pub struct Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Code {
-    /// The provider has no capacity for the requested shape in the requested zone.
+    /// The provider has no capacity for the requested machine type in the requested zone.
     Capacity,
     /// The quota of machines has been reached.
     Quota,

@@ -53,7 +53,7 @@ impl Driver {
         self.is_default
     }
 
-    /// Returns the map from EC2 instance types to the driver's shape names.
+    /// Returns the map from EC2 instance types to the names of the driver's machine types.
     pub fn instance_types(&self) -> &BTreeMap<String, String> {
         &self.instance_types
     }
@@ -66,13 +66,13 @@ impl Driver {
         })
     }
 
-    /// Returns the driver's shapes, images and features.
+    /// Returns the driver's machine types, images and features.
     pub async fn describe(&self) -> Result<Description, Error> {
         let check = |description| validate::description(&description).map(|()| description);
         self.call(Verb::Describe, self.backend.describe(), check).await
     }
 
-    /// Creates a machine, or returns the existing machine with the request's token.
+    /// Creates a machine, or returns the existing machine that was created with the request's idempotency token.
     pub async fn create(&self, request: &Create) -> Result<Machine, Error> {
         validate::token(&request.token)?;
         let check = |mut machine: Machine| {

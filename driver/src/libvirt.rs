@@ -22,8 +22,8 @@ use domain::{Domain, Files, Record};
 pub(crate) use settings::Settings;
 use virsh::Virsh;
 
-/// How many times an operation is attempted. A step fails if a concurrent call is in the middle of the same step, and
-/// the next attempt then finds it done.
+/// How many times a libvirt operation is attempted. A step can fail because a concurrent call is performing the same
+/// step. The next attempt then finds that step complete.
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SEED_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! Limits on the results of machine drivers. Exceeding a limit is an error, unless its documentation specifies
+//! Limits on the results of machine drivers. Exceeding a limit is an error, unless the limit's documentation specifies
 //! otherwise.
 
 /// The maximum amount of a child process's standard output that is retained. Earlier output is discarded.
@@ -11,11 +11,11 @@ pub(crate) const CONSOLE_BYTES: usize = 64 << 10;
 pub(crate) const MESSAGE_BYTES: usize = 1024;
 /// The maximum value of `retryAfter`. Larger values are clamped.
 pub(crate) const RETRY_AFTER_S: u32 = 3600;
-/// The maximum length of ids, addresses, and the names of shapes, zones, images and features.
+/// The maximum length of ids, addresses, and the names of machine types, zones, images and features.
 pub(crate) const NAME_BYTES: usize = 255;
 /// The maximum length of a machine's token, which must be a valid host name label.
 pub(crate) const TOKEN_BYTES: usize = 63;
-/// The maximum number of entries in `shapes`, which are stored in the replicated state.
+/// The maximum number of machine types in `shapes`. They are stored in the replicated state.
 pub(crate) const SHAPES: usize = 2000;
 /// The maximum number of entries in `images`, and in `features`.
 pub(crate) const IMAGES: usize = 200;

@@ -26,8 +26,8 @@ use store::{Record, Store};
 /// The name of the only image. Local machines run this computer's own binaries.
 const IMAGE: &str = "host";
 
-/// The name, vCPUs and MiB of memory of each default shape. They match EC2's t3 sizes, two of which equal m5.large and
-/// m5.xlarge.
+/// The name, vCPUs and MiB of memory of each default machine type. The types match EC2's t3 sizes. The two largest also
+/// equal m5.large and m5.xlarge.
 const DEFAULT_SHAPES: [(&str, f64, u32); 5] = [
     ("micro", 2.0, 1024),
     ("small", 2.0, 2048),
@@ -159,7 +159,7 @@ impl Local {
         self.shapes.iter().find(is_it).ok_or_else(missing)
     }
 
-    /// Chooses the address of a new machine, if the limits allow one.
+    /// Chooses the address of a new machine. Fails if the machine would exceed the driver's limits.
     fn admit(&self, request: &Create, shape: &Shape) -> Result<Record, Error> {
         let (others, Settings { subnet, max_machines, .. }) = (self.store.records()?, &self.settings);
         if others.len() >= usize::from(*max_machines) {
@@ -169,8 +169,8 @@ impl Local {
         if let Some(max) = shape.max.filter(|max| alike >= *max as usize) {
             return Err(Error::new(Code::Capacity, format!("max of shape {} is {max}", shape.name)));
         }
-        // Start from a hash of the token rather than the lowest free address, so that a replacement machine rarely gets
-        // its predecessor's address.
+        // Start the search at a hash of the machine's token rather than at the lowest free address, so that a
+        // replacement machine rarely gets its predecessor's address.
         let start = request.token.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
         let mut hosts = network::HOSTS.chain(network::HOSTS).skip(usize::from(start) % network::HOSTS.len());
         let host = hosts.find(|host| others.iter().all(|other| other.host != *host));

@@ -1,4 +1,4 @@
-//! Machine shapes as defined in the driver configuration file.
+//! Machine types (called shapes) as defined in the driver configuration file.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ pub(crate) struct Table {
     pub(crate) gpus: u32,
     #[serde(default = "own_architecture")]
     pub(crate) arch: String,
-    /// The zones that offer this shape. Empty means every zone.
+    /// The zones that offer this machine type. Empty means every zone.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
     pub(crate) price: Option<f64>,
     pub(crate) max: Option<u32>,
 }
 
-/// Expands the configured shapes into one `Shape` per combination of shape and zone.
+/// Expands the configured machine types into one `Shape` per combination of type and zone.
 pub(crate) fn list(tables: &BTreeMap<String, Table>) -> Vec<Shape> {
     let entries = tables.iter().flat_map(|(name, table)| {
         let any_zone = table.zones.is_empty().then_some(None);

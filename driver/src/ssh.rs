@@ -25,8 +25,8 @@ use connection::{Claim, Connection, Failure, Status};
 use settings::Member;
 pub(crate) use settings::Settings;
 
-/// The maximum number of concurrent SSH connections per call. If the largest allowed pool is unreachable, four rounds
-/// of connection timeouts still fit within the timeout of `list`.
+/// The maximum number of concurrent SSH connections per call. The largest allowed pool then takes four batches of
+/// connections. Even if all of them time out, they fit within the timeout of `list`.
 const CONNECTIONS: usize = 64;
 /// The interval at which `power_on` is repeated, because a wake-on-LAN packet can be lost.
 const POWER_ON_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ pub(crate) struct Ssh {
     options: bootstrap::Options,
     runs_user_data: bool,
     boot_timeout: Duration,
-    /// When each machine was last powered on, and for which token. Used only to order the candidates, so that
-    /// concurrent calls boot different machines and skip a machine that fails to boot.
+    /// When each pool machine was last powered on, and for which request token. Used only to order the candidates, so
+    /// that concurrent calls boot different machines and skip a machine that fails to boot.
     woken: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
@@ -113,8 +113,8 @@ impl Ssh {
         }
     }
 
-    /// Removes and returns the next candidate to power on: the machine already booting for this token, or else the one
-    /// powered on least recently.
+    /// Removes and returns the next machine to power on. Prefers the machine that is already booting for this request
+    /// token, and otherwise takes the machine that was powered on least recently.
     fn next_to_wake<'a>(&self, candidates: &mut Vec<&'a Member>, token: &str) -> Option<&'a Member> {
         let mut woken = self.woken.lock();
         let rank = |member: &Member| match woken.get(&member.name) {
@@ -153,7 +153,8 @@ impl Ssh {
     async fn release(&self, member: &Member, token: &str) -> Result<(), Error> {
         let powers_off = member.power_off.is_some();
         let status = match self.connection.release(member, token, powers_off).await {
-            // Wake the machine, because only it can report whether an earlier call released it or it just lost power.
+            // Power the machine on. An earlier call may have released it, or it may just have lost power, and only the
+            // machine itself can report which.
             Err(Failure::Unreachable(_)) if member.power_on.is_some() => {
                 self.wake(member).await?;
                 self.connection.release(member, token, powers_off).await?
@@ -213,7 +214,8 @@ impl Backend for Ssh {
                 problems.push(error);
                 continue;
             }
-            // Check again: booting takes minutes, during which another call may have claimed a machine for this token.
+            // Check the pool again: booting takes minutes, during which another call may have claimed a machine for
+            // this request token.
             let member = holder(&self.survey().await, &request.token).unwrap_or(member);
             if let Some(machine) = self.claim(member, request, true).await? {
                 return Ok(machine);
@@ -229,8 +231,8 @@ impl Backend for Ssh {
         for (member, status) in self.survey().await {
             match status {
                 Ok(status) => machines.extend(machine(member, status).filter(|it| it.belongs_to(cluster))),
-                // A free machine with a `power_on` command is normally off, so it is expected to be unreachable. If it
-                // is claimed, `get` and `delete` report the failure.
+                // A free machine with a `power_on` command is normally off, so it is expected to be unreachable. If the
+                // machine is claimed instead, `get` and `delete` report the failure.
                 Err(Failure::Unreachable(_)) if member.power_on.is_some() => {}
                 Err(failure) => problems.push(failure.into()),
             }
@@ -250,8 +252,8 @@ impl Backend for Ssh {
         Ok(found.map_or_else(|| Machine::gone(id), |machine| Machine { id: id.to_owned(), ..machine }))
     }
 
-    /// Releases a machine. Without an id, searches only the machines that respond. A claim on an unreachable machine
-    /// remains, so that machine is not reused; when it responds again, `list` shows it as an orphan.
+    /// Releases a machine. Without an id, searches only the machines that respond. An unreachable machine stays
+    /// claimed, so it is not reused. When that machine responds again, `list` shows it as an orphan.
     async fn delete(&self, id: Option<&str>, token: &str) -> Result<State, Error> {
         if let Some(member) = self.find(id, token).await {
             self.release(member, token).await?;

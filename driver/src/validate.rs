@@ -61,8 +61,8 @@ pub(crate) fn machine(machine: &mut Machine) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates a list of machines. Drops deleted machines, and those of other installations so that no caller can delete
-/// them.
+/// Validates a list of machines, and drops deleted machines from it. Also drops the machines of other installations, so
+/// that no caller can delete them.
 pub(crate) fn machines(mut machines: Vec<Machine>, cluster: &str) -> Result<Vec<Machine>, String> {
     at_most("machines", machines.len(), limits::MACHINES)?;
     machines.retain(|one| one.state != State::Gone);

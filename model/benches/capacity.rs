@@ -21,7 +21,7 @@ use fixture::{Dice, Machine};
 
 const TASKS: u32 = 10_000;
 const NAME: &str = "pool";
-/// The CPU units and MiB of memory of the largest machine shape. The other shapes are a half and a quarter of it.
+/// The CPU units and MiB of memory of the largest machine type. The other types are a half and a quarter of this size.
 const LARGEST: (u32, u32) = (16 * 1024, 32 * 1024);
 
 fn main() {

@@ -16,8 +16,8 @@ mod fixture;
 use fixture::{CLUSTER, Dice, Machine, definition, instance, service, service_key, service_task};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
-/// The host sizes of two fleets: one uniform, and one with four sizes. Binpack fills the smallest hosts first, so it
-/// uses more of those.
+/// The host sizes of two fleets: one uniform, and one with four sizes. The binpack strategy fills the smallest hosts
+/// first, so it uses more small hosts.
 const FLEETS: [(&str, &[(u32, u32)]); 2] = [
     ("uniform", &[(4_096, 8_192)]),
     ("mixed", &[(2_048, 4_096), (4_096, 8_192), (8_192, 16_384), (4_096, 32_768)]),
@@ -99,8 +99,8 @@ fn mix(services: u64, dice: &mut Dice) -> Mix {
     (0..services).map(one).collect()
 }
 
-/// Returns a lower bound on the instances needed: how many of the largest instances cover the total demand for CPU or
-/// for memory, whichever takes more.
+/// Returns a lower bound on the number of instances needed. It counts the instances of the largest size that would
+/// cover the total CPU demand, does the same for memory, and takes the higher count.
 fn lower_bound(machine: &Machine, mix: &Mix) -> usize {
     let demand = |of: fn(&Requirements) -> u32| {
         let one = |(_, definition, count): &(Service, TaskDefinition, u32)| {

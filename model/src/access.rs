@@ -10,7 +10,7 @@ pub(crate) mod apply;
 pub mod validate;
 mod view;
 
-/// The feature level from which IAM policies are enforced. Below it, some controllers would ignore them.
+/// The feature level from which IAM policies are enforced. Below this level, some controllers would ignore policies.
 pub const LEVEL: u32 = 13;
 
 /// The stored access mode: strict mode and the roles in audit mode.
@@ -19,7 +19,7 @@ pub struct Tables {
     /// Whether strict mode is on, in which a role without a policy has no permissions.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// The names of the roles in audit mode, each with its role id if it existed in IAM. A recreated role has a
+    /// The names of the roles in audit mode, each with its role id if the role existed in IAM. A recreated role has a
     /// different id, so its policies are enforced.
     #[serde(default)]
     pub(crate) audited: OrdMap<String, Option<String>>,
@@ -43,7 +43,7 @@ pub enum Command {
 pub enum Mode {
     /// The role's policies are enforced.
     Enforced,
-    /// The role has no policy, or does not exist in IAM, and has the default permissions.
+    /// The role has the default permissions, because it has no policy or does not exist in IAM.
     Unrestricted,
     /// The role retains the permissions that it had before policies were enforced. Calls that its policies would deny
     /// are recorded.

@@ -29,14 +29,14 @@ pub struct Certificate {
     pub body_pem: String,
     /// The chain of CA certificates, in PEM format.
     pub chain_pem: String,
-    /// The private key, encrypted with the installation's sealing key.
+    /// The private key, encrypted with the installation's encryption key (the sealing key).
     pub sealed_key: Vec<u8>,
     /// When the certificate was first imported or requested.
     pub created_at: Timestamp,
     /// When the certificate was last imported or issued.
     pub imported_at: Timestamp,
     pub tags: BTreeMap<String, String>,
-    /// Incremented on every change. It is 0 in data stored before certificates had generations, and a `Put` with
+    /// Incremented on every change. Certificates stored before this field existed have generation 0. A `Put` with
     /// generation 0 skips the staleness check.
     #[serde(default)]
     pub generation: Generation,
@@ -57,8 +57,8 @@ pub struct Request {
     /// The responses that proxies serve for ACME HTTP-01 challenges, by challenge token.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub proofs: BTreeMap<String, String>,
-    /// The sealed private key of the ACME account. It is created for the first certificate, and later certificates copy
-    /// it.
+    /// The encrypted private key of the ACME account. The key is created for the first certificate, and later
+    /// certificates copy it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sealed_account: Vec<u8>,
     /// Why the last attempt to issue the certificate failed, or `None` after a success.
@@ -71,7 +71,8 @@ pub struct Request {
     /// zone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_token_records: bool,
-    /// The key algorithm to report, if the request specified AWS's default. It does not affect the generated key.
+    /// The key algorithm to report in responses, if the request specified AWS's default algorithm. This field does not
+    /// affect the generated key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_algorithm: Option<String>,
 }
@@ -81,7 +82,7 @@ pub struct Request {
 pub struct PrivateCa {
     /// The CA's self-signed certificate.
     pub certificate_pem: String,
-    /// The CA's private key, sealed with the context [`CA_SEAL`].
+    /// The CA's private key, encrypted with the encryption context [`CA_SEAL`].
     pub sealed_key: Vec<u8>,
 }
 
@@ -115,13 +116,13 @@ pub fn arn(id: &str, scope: &Scope) -> String {
     format!("arn:{partition}:acm:{region}:{account}:certificate/{id}")
 }
 
-/// The encryption context with which the ACME account's key is sealed.
+/// The encryption context for encrypting the ACME account's key.
 pub const ACCOUNT_SEAL: &str = "acme account";
 
-/// The encryption context with which the private CA's key is sealed.
+/// The encryption context for encrypting the private CA's key.
 pub const CA_SEAL: &str = "private ca";
 
-/// Returns the encryption context with which a certificate's private key is sealed.
+/// Returns the encryption context for encrypting a certificate's private key.
 pub fn seal_of(id: &str) -> String {
     format!("certificate:{id}")
 }

@@ -117,7 +117,8 @@ pub struct Tracking {
     pub metric: Metric,
     /// The target value of the metric.
     pub target: f64,
-    /// The cooldown after a scale-out. During it, the policy scales out again only to a higher count than last time.
+    /// The cooldown after a scale-out. During the cooldown, the policy scales out again only if it needs more tasks
+    /// than that scale-out set.
     pub out_cooldown: Duration,
     /// The cooldown after a scale-in, during which the policy does not scale in again.
     pub in_cooldown: Duration,
@@ -246,7 +247,7 @@ pub struct Firing {
     pub at: Timestamp,
     /// The new bounds. `None` while scheduled actions are suspended, in which case this run is skipped.
     pub bounds: Option<Bounds>,
-    /// The change of the desired count, if it lies outside the new bounds.
+    /// The change to the desired count, if the current count lies outside the new bounds.
     pub scaling: Option<Scaling>,
 }
 

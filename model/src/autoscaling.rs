@@ -1,7 +1,7 @@
-//! EC2 Auto Scaling: groups, their machines, and the shapes and images that the machine drivers offer.
+//! EC2 Auto Scaling: groups, their machines, and the machine types and images that the machine drivers offer.
 //!
 //! Every step in a machine's lifecycle is written to the Raft log before a driver is called, so a new leader can resume
-//! it.
+//! that step.
 
 use std::sync::Arc;
 

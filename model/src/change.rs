@@ -26,7 +26,8 @@ pub enum Change {
     Instance {
         id: InstanceId,
         cluster: ClusterName,
-        /// Whether the instance has more to offer than before, so that tasks which did not fit may fit now.
+        /// Whether the change made more room for tasks on the instance, for example by freeing resources or activating
+        /// it. Tasks that did not fit before may fit now.
         offers_more: bool,
     },
     /// The manifest of an instance (the tasks that its agent should run) changed.

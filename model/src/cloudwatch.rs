@@ -76,7 +76,7 @@ pub struct Alarm {
     pub tags: BTreeMap<String, String>,
     /// Incremented by every update of the alarm, but not by state transitions.
     pub generation: Generation,
-    /// The current state and its reason. Updating the alarm preserves it.
+    /// The alarm's current state and the reason for it. Updating the alarm's configuration preserves both.
     #[serde(default)]
     pub standing: Standing,
     /// The alarm that suppresses this alarm's actions, if any.
@@ -97,8 +97,8 @@ pub struct Standing {
     /// The most recent data points when the alarm entered the state, oldest first.
     #[serde(default)]
     pub recent: Vec<f64>,
-    /// The actions that have finished, successfully or not. Scaling policies act for as long as the state lasts, so
-    /// they never finish.
+    /// The alarm actions that have finished, successfully or not. Actions that trigger scaling policies never finish,
+    /// because they act for as long as the alarm stays in its state.
     #[serde(default)]
     pub done: Vec<String>,
 }
@@ -181,11 +181,11 @@ pub enum Command {
     PutDashboard(Box<Dashboard>),
     /// Deletes dashboards.
     DeleteDashboards(Vec<String>),
-    /// Queues the delivery to a URL action of an alarm in the outbox.
+    /// Queues a notification for one of an alarm's URL actions in the outbox (the queue of outgoing deliveries).
     Notify(Notification),
 }
 
-/// The feature level from which the outbox delivers the URL actions of alarms.
+/// The feature level from which the URL actions of alarms go through the outbox (the queue of outgoing deliveries).
 pub const NOTIFY_LEVEL: u32 = 18;
 
 /// A notification of an alarm's state, to be posted to a URL.
@@ -216,8 +216,8 @@ pub struct Deed {
     pub failure: String,
 }
 
-/// Returns the alarm name in `text`, which is a name or an ARN. Returns `None` for an ARN that is not of an alarm in
-/// this account and region.
+/// Returns the alarm name in `text`, which is a name or an ARN. An ARN must identify an alarm in this account and
+/// region, or the result is `None`.
 pub fn name_in<'a>(text: &'a str, scope: &Scope) -> Option<&'a str> {
     if text.starts_with("arn:") { text.strip_prefix(scope.alarm("").as_str()) } else { Some(text) }
 }
@@ -302,7 +302,8 @@ impl Alarm {
         matches!(self.subject, Subject::Alarms(_))
     }
 
-    /// Returns whether a query has a period below one minute, which a leader of an older version would not evaluate.
+    /// Returns whether one of the alarm's queries has a period below one minute. A leader that runs an older Berth
+    /// release would not evaluate such a query.
     fn has_short_queries(&self) -> bool {
         let periods = self
             .spec

@@ -149,8 +149,8 @@ pub enum Command {
     QueueTasks(QueueTasks),
     /// Assigns instances to queued tasks. Proposed by the queue planner.
     PlaceTasks(PlaceTasks),
-    /// Applies another command in a region other than the installation's home region. It is a separate variant, so that
-    /// a version without region support stops instead of applying the command in the home region.
+    /// Applies another command in a region other than the installation's home region. This is a separate variant, so
+    /// that a controller too old to support regions stops instead of applying the command in the home region.
     InRegion(InRegion),
     /// Creates an SSM parameter, or adds its next version.
     PutParameter(Box<PutParameter>),
@@ -178,9 +178,10 @@ pub enum Command {
     LabelParameter(Box<LabelParameter>),
     /// Moves a staging label between the versions of a secret, or removes it.
     MoveSecretStage(Box<MoveSecretStage>),
-    /// Raises the feature level, which every controller must support from this entry on ([`crate::level`]).
+    /// Raises the feature level. Every controller must support the new level from this log entry on ([`crate::level`]).
     RaiseLevel(u32),
-    /// Sets the state's clock back to this time, after a controller with a wrong clock has moved it ahead.
+    /// Sets the state's clock back to this time, after a controller with a wrong clock has moved the state's clock
+    /// ahead.
     ResetTime(Timestamp),
     /// Records that an instance's agent shut down cleanly. Its tasks continue to run, and it gets no new tasks until
     /// the agent reconnects.

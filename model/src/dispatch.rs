@@ -34,7 +34,7 @@ impl Installation {
         applied
     }
 
-    /// Applies a command that names no region, either to the installation or to its home region.
+    /// Applies a command that names no region. It applies to the whole installation or to the home region.
     fn apply_at_home(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
         let (shared, before) = (Shared::of(self, None), Before::of(self));
         let mut context = Context::new(self, revision, now, shared);

@@ -1,7 +1,7 @@
 //! The image registry: repositories, their images, tags and layers, and pull-through cache rules.
 //!
-//! Only names, digests and sizes are here. Manifests and layers are in the blob store, where they are written before the
-//! command that names them is proposed.
+//! The state holds only names, digests and sizes. Manifests and layers are in the blob store. They are written there
+//! first, and then the command that names them is proposed.
 
 use std::sync::Arc;
 

@@ -173,7 +173,8 @@ pub enum Command {
     NoteHealth(Vec<HealthNote>),
 }
 
-/// The status of a task with its service's load balancers, derived from the health verdicts on its targets.
+/// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health verdicts
+/// on the task's targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// The task passes the health checks and receives requests.
@@ -350,8 +351,8 @@ impl LoadBalancer {
             || self.listeners.iter().any(|listener| !listener.spec.alpn_policy.is_empty())
     }
 
-    /// Returns whether the load balancer needs feature level 4, because it uses a feature that the first release with
-    /// load balancers lacked.
+    /// Returns whether the load balancer needs feature level 4. That is the case if it uses a feature added after Berth
+    /// first released load balancers.
     pub fn is_new(&self) -> bool {
         !self.settings.is_empty()
             || !self.spec.security_groups.is_empty()
@@ -423,8 +424,8 @@ impl TargetGroup {
         is_secure(self.spec.protocol()) || is_secure(self.spec.health_check_protocol())
     }
 
-    /// Returns whether the target group needs feature level 4, because it uses a feature that the first release with
-    /// target groups lacked.
+    /// Returns whether the target group needs feature level 4. That is the case if it uses a feature added after Berth
+    /// first released target groups.
     pub fn is_new(&self) -> bool {
         !self.settings.is_empty() || !self.targets.is_empty() || self.spec.protocol_version() != "HTTP1"
     }
@@ -475,7 +476,7 @@ pub(crate) fn in_use(arn: &str) -> ApiError {
     ApiError::new(Exception::ResourceInUse, text)
 }
 
-/// An update of a task's status with its service's load balancers.
+/// An update of a task's load balancer status, such as becoming healthy or being cleared to stop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandingNote {
     pub task: TaskId,

@@ -59,7 +59,8 @@ pub struct Tables {
     pub inbox: Inbox,
     /// The deliveries that are waiting to be attempted.
     pub outbox: Outbox,
-    /// A bit set of the kinds of Berth's own events that at least one rule could match.
+    /// A bit set with one bit for each kind of event that Berth emits. A bit is set if at least one rule could match
+    /// that kind.
     pub(crate) subscribed: u32,
 }
 
@@ -92,8 +93,8 @@ impl Tables {
         self.subscribed & kind.bit() != 0
     }
 
-    /// Adds one of Berth's own events to the inbox, as caused by the log entry `revision`. `fact` is called only if a
-    /// rule could match.
+    /// Adds one of Berth's own events to the inbox, as caused by the log entry `revision`. `fact` builds the event's
+    /// content, and is called only if a rule could match.
     pub(crate) fn emit(
         &mut self,
         kind: Kind,

@@ -74,8 +74,8 @@ pub fn text(text: &str) -> usize {
 }
 
 /// Feeds arbitrary text to the parsers of event patterns, input templates and JSON paths, and checks that the pattern
-/// index agrees with direct matching. The part after the first newline is the event, or else the whole text is. Returns
-/// whether the text is a valid pattern.
+/// index agrees with direct matching. The event is the part of the text after the first newline, or the whole text if
+/// it has no newline. Returns whether the text is a valid pattern.
 pub fn event_pattern(text: &str) -> bool {
     use crate::events::input::{Input, Predefined};
     use crate::events::pattern::{Fields, Index, Pattern};
@@ -93,8 +93,8 @@ pub fn event_pattern(text: &str) -> bool {
     true
 }
 
-/// Parses arbitrary bytes as EC2 user data, and checks that the extracted cluster name has no part that only running
-/// the script could produce.
+/// Parses arbitrary bytes as EC2 user data, and checks that the extracted cluster name is fully known without running
+/// the script.
 pub fn user_data(bytes: &[u8]) {
     if let Ok(settings) = crate::ec2::user_data::settings(bytes) {
         assert!(settings.cluster.is_none_or(|cluster| !cluster.contains('\0')), "{bytes:?}");

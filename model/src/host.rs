@@ -25,12 +25,13 @@ pub const ID_PREFIX: &str = "host-";
 pub struct Tables {
     pub(crate) hosts: OrdMap<String, Arc<Host>>,
     pub(crate) tokens: OrdMap<String, JoinToken>,
-    /// The id of the only host that may act for each instance. An entry remains after the host is revoked, so that the
-    /// shared agent key cannot take over the instance.
+    /// The id of the only host that may act for each instance. An entry remains after the host is revoked, so that an
+    /// agent with the shared agent key cannot take over the instance.
     pub(crate) owners: OrdMap<InstanceId, String>,
     /// Whether the shared agent and proxy keys are rejected.
     pub shared_keys_disabled: bool,
-    /// The generation of the identity file's keys that controllers sign and encrypt with.
+    /// The key generation that controllers currently sign and encrypt with. The keys themselves are in the identity
+    /// file.
     pub key_generation: u32,
     /// When `key_generation` was activated.
     pub rotated_at: Option<Timestamp>,
@@ -164,7 +165,7 @@ pub enum SealedIn {
     Stack(String),
 }
 
-/// A stored value, re-encrypted with another sealing key.
+/// A stored value, re-encrypted with another encryption key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resealed {
     /// The record that holds the value.

@@ -1,9 +1,9 @@
 //! Feature levels, which keep commands out of the log until every controller supports them.
 //!
 //! A controller that reads an unknown command has to stop, and a controller that applies a command differently from the
-//! others diverges from them. So every feature that the first release lacked has a level. The leader queries each
-//! controller's level and writes the lowest to the log. A command is not proposed until the logged level has reached
-//! the command's level.
+//! others diverges from them. So every feature added after the first release has a feature level. The leader asks each
+//! controller for the highest level that it supports, and writes the lowest answer to the log. A command is not
+//! proposed until the logged level has reached the command's level.
 
 use std::sync::Arc;
 
@@ -232,7 +232,7 @@ impl Command {
             Self::Autoscaling(command) => command.level(),
             Self::Together(commands) => commands.iter().map(Self::level).max().unwrap_or(0).max(7),
             Self::InRegion(there) => there.command.level(),
-            // Only proposed once every controller supports the new level.
+            // This command is proposed only once every controller supports the new feature level.
             Self::RaiseLevel(_) => 0,
             // The commands of the first release.
             Self::Bootstrap(_)

@@ -1,7 +1,8 @@
-//! Types shared by all planners. A planner turns a view into the commands that move it towards the desired state.
+//! Types shared by all planners. A planner turns a view of the state into the commands that move it towards the desired
+//! state.
 //!
-//! A planner is a pure function. It is called for a key, is not told what changed, and needs no memory across restarts.
-//! It does not retry: it returns the time at which it should be called again.
+//! A planner is a pure function. It is called for one resource, such as one service. It is not told what changed, and
+//! needs no memory across restarts. It does not retry: it returns the time at which it should be called again.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ pub struct Policy {
     pub instance_lost_after: Duration,
     /// How long STOPPED tasks and other finished resources can still be described.
     pub retention: Duration,
-    /// The maximum number of STOPPED tasks to retain. Beyond it, the oldest are deleted before `retention` has passed.
+    /// The maximum number of STOPPED tasks to retain. If there are more, the oldest are deleted before `retention` has
+    /// passed.
     pub stopped_tasks: usize,
     /// The restart delay after the second crash in a row. It doubles with each further crash.
     pub crash_backoff_base: Duration,

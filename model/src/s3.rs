@@ -1,8 +1,8 @@
 //! The part of S3 that deployment tools need: buckets, and the names and metadata of objects.
 //!
-//! An object's bytes are in the blob store, as one blob per part. They are encrypted with a data key, which is stored
-//! here in sealed form. Bucket names are global, as on AWS, so these tables belong to the installation, not to a
-//! region.
+//! An object's bytes are in the blob store, as one blob per part. They are encrypted with a data key, which is itself
+//! stored here in encrypted form. Bucket names are global, as on AWS, so these tables belong to the installation, not
+//! to a region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub struct Object {
     pub attributes: Wire<pb::Attributes>,
     /// The verified checksum of the whole object, if the client sent one.
     pub checksum: Option<Wire<pb::Checksum>>,
-    /// The data key, encrypted with the object's [`seal_of`] as associated data.
+    /// The encrypted data key. Its associated data is the result of [`seal_of`] for this object.
     pub sealed_key: Vec<u8>,
     /// The object's parts, in order. There is at least one.
     pub parts: Vec<Part>,
@@ -176,8 +176,8 @@ pub enum Setting {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
     pub key: String,
-    /// The new object. If it has an upload id, that multipart upload must still have the object's parts, and is
-    /// removed.
+    /// The new object. If it has an upload id, that multipart upload must still have the object's parts. The write then
+    /// removes the upload.
     pub object: Object,
     /// The entity tag that the replaced object must have, or `*`.
     pub if_match: Option<String>,

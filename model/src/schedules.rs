@@ -45,7 +45,8 @@ pub struct Tables {
     pub(crate) groups: OrdMap<String, Arc<Group>>,
     /// The schedules, by group and name.
     pub(crate) schedules: OrdMap<(String, String), Arc<Schedule>>,
-    /// The run histories of all schedules, of rules that have fired or have a run policy, and of recently deleted jobs.
+    /// The run histories, by job. Every schedule has one, as does every recently deleted job. A rule has one if it has
+    /// fired or has a run policy.
     pub(crate) histories: OrdMap<JobKey, Arc<History>>,
 }
 

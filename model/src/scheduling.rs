@@ -1,3 +1,3 @@
-//! Berth's scheduling API: placement explanations, drains and rebalancing. It works on the tables of ECS.
+//! Berth's scheduling API: placement explanations, drains and rebalancing. It reads and changes the ECS state.
 
 pub mod validate;

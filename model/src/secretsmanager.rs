@@ -20,7 +20,7 @@ mod view;
 
 /// The staging label of a secret's current version.
 pub const CURRENT: &str = "AWSCURRENT";
-/// The staging label of the version that was current before.
+/// The staging label of a secret's previous version.
 pub const PREVIOUS: &str = "AWSPREVIOUS";
 
 /// One version of a secret's value.
@@ -28,7 +28,7 @@ pub const PREVIOUS: &str = "AWSPREVIOUS";
 pub struct SecretVersion {
     /// The version id, chosen by the client or generated for it.
     pub id: String,
-    /// The value, encrypted with the installation's sealing key.
+    /// The value, encrypted with the installation's encryption key.
     pub sealed_value: Vec<u8>,
     /// Whether the value is binary data, encoded as Base64.
     pub is_binary: bool,
@@ -45,7 +45,7 @@ pub struct Secret {
     pub suffix: String,
     pub description: String,
     /// The KMS key id that the client gave. It is only echoed in responses: values are encrypted with the
-    /// installation's sealing key.
+    /// installation's own encryption key.
     pub key_id: String,
     pub created_at: Timestamp,
     pub changed_at: Timestamp,
@@ -65,7 +65,7 @@ pub struct Secret {
 // === impl Secret ===
 
 impl Secret {
-    /// Returns the associated data with which the values of the secret `name` are encrypted.
+    /// Returns the associated data (AAD) for encrypting the values of the secret `name`.
     pub fn seal_of(name: &str) -> String {
         format!("secret:{name}")
     }

@@ -74,7 +74,7 @@ pub enum Kind {
 pub struct Name {
     /// `srv-` and 16 letters and digits.
     pub id: String,
-    /// Unique within the namespace.
+    /// The Cloud Map service's name, which is unique within the namespace.
     pub name: String,
     /// The id of the namespace.
     pub namespace: String,
@@ -144,18 +144,18 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     pub change: Change,
-    /// `None` for API calls that return no operation id.
+    /// The operation to record. `None` for API calls that return no operation id.
     pub operation: Option<Operation>,
 }
 
 /// The change that a [`Command`] makes to the Cloud Map tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// Creates a namespace, or replaces it with its next generation.
+    /// Creates a namespace, or updates it and increments its generation.
     PutNamespace(Box<Namespace>),
     /// Deletes a namespace that has no services.
     DeleteNamespace(String),
-    /// Creates a Cloud Map service, or replaces it with its next generation. Its instances are preserved.
+    /// Creates a Cloud Map service, or updates it and increments its generation. Its instances are preserved.
     PutName(Box<Name>),
     /// Deletes a Cloud Map service. It must have no instances, unless an ECS service owns it.
     DeleteName(String),
@@ -277,8 +277,8 @@ impl Name {
     }
 }
 
-/// Returns a copy of a Cloud Map service at its next generation, for a `PutName` command. Instances are omitted,
-/// because `apply` preserves the stored ones.
+/// Returns a copy of a Cloud Map service with its generation incremented, for a `PutName` command. Instances are
+/// omitted, because `apply` preserves the stored ones.
 pub(crate) fn next_of(name: &Name) -> Name {
     Name { generation: name.generation + 1, instances: imbl::OrdMap::new(), ..name.clone() }
 }

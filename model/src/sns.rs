@@ -90,11 +90,11 @@ pub struct Secrets {
 /// A command that changes SNS topics or subscriptions, or sends a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a topic, or replaces it with its next generation.
+    /// Creates a topic, or updates it and increments its generation.
     PutTopic(Topic),
     /// Deletes the topic with this name, and its subscriptions.
     DeleteTopic(String),
-    /// Creates a subscription, or replaces it with its next generation.
+    /// Creates a subscription, or updates it and increments its generation.
     PutSubscription(Subscription),
     /// Deletes the subscription with this ARN, and its pending messages.
     Unsubscribe(String),

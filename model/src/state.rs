@@ -291,7 +291,7 @@ impl State {
         let ids = self.index.instances_by_cluster.get(cluster);
         let count = ids.map_or(0, OrdSet::len);
         // Scanning the table is several times faster per entry than lookups by id, so scan if the cluster has most of
-        // the instances.
+        // the region's container instances.
         let walk = count * 2 > self.instances.len();
         let walked =
             walk.then(|| self.instances.values().filter(move |instance| instance.cluster == *cluster));
@@ -310,7 +310,7 @@ impl State {
         self.history.iter()
     }
 
-    /// Returns the task definition revisions that a service, or a task that has not stopped, refers to.
+    /// Returns the task definition revisions that are in use by a service or by a task that has not stopped.
     pub fn definitions_in_use(&self) -> BTreeSet<&TaskDefinitionKey> {
         let by_tasks = self.tasks.values().filter(|task| !task.is_stopped()).map(|task| &task.definition);
         let by_services = self.services.values().flat_map(|service| &service.deployments);

@@ -42,7 +42,7 @@ pub struct Admission {
     pub installation: View,
 }
 
-/// The result of validating a write: the subject of the response, and the command to propose.
+/// The result of validating a write: the resource that the response describes, and the command to propose.
 pub type Accepted<T> = Result<(T, Command), ApiError>;
 
 /// Like [`Accepted`], but the command is `None` if the request changes nothing.

@@ -1,7 +1,8 @@
 //! Persistent volumes: the stored records and their commands.
 //!
-//! A volume lives on one instance. It is bound in the log entry that first places a task with it, and only an operator, or
-//! a host that reports a newer copy, changes that. See ADR 37.
+//! A volume lives on one container instance. It is bound to that instance in the log entry that first places a task
+//! with the volume. The binding changes only when an operator requests it, or when a host reports a newer copy of the
+//! data. See ADR 37.
 
 use std::collections::BTreeSet;
 
@@ -31,12 +32,12 @@ pub struct Volume {
     pub source: Source,
     /// The container instance to which the volume is bound. `None` after the volume was released.
     pub host: Option<InstanceId>,
-    /// The state revision since which the copy on `host` is the authoritative one. Agents store the epoch with their
-    /// copies.
+    /// The epoch, which orders the copies of a volume: the state revision since which the copy on `host` has been the
+    /// authoritative one. Agents store the epoch with their copies.
     pub epoch: Revision,
     /// Whether a container has mounted the volume. If so, a missing copy on the host is an error.
     pub has_data: bool,
-    /// Whether an operator chose the host. That choice overrides the host on which tasks ran before the volume became
+    /// Whether an operator chose the volume's host. If so, it does not matter where tasks ran before the volume became
     /// persistent.
     pub is_host_chosen: bool,
     /// The services that have mounted the volume.
@@ -73,9 +74,9 @@ pub struct Claim {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub claim: Claim,
-    /// The volume's [`Volume::epoch`] when the task was placed.
+    /// The version of the volume's authoritative copy ([`Volume::epoch`]) when the task was placed.
     pub epoch: Revision,
-    /// Whether the volume already held data when the task was placed ([`Volume::has_data`]), so that a missing copy is
+    /// Whether the volume already held data when the task was placed ([`Volume::has_data`]). If so, a missing copy is
     /// an error.
     pub must_exist: bool,
 }
@@ -94,7 +95,7 @@ pub struct Operation {
     /// The state revision at which the operation began.
     pub epoch: Revision,
     pub phase: Phase,
-    /// The number of times that the copy has been started. Each new leader restarts it.
+    /// The number of times that copying the data has been started. Each new Raft leader restarts the copying.
     pub attempts: u32,
     pub progress: Progress,
     /// SHA-256 of the verified archive; empty if nothing had to be copied.
@@ -171,13 +172,14 @@ pub enum Action {
     Release(Option<InstanceId>),
     /// Removes the record of a released volume.
     Forget,
-    /// Binds the volume to a copy that a host reports with a newer epoch than the volume's record.
+    /// Binds the volume to a copy that a host has reported, because that copy's version (epoch) is newer than the
+    /// recorded one.
     Adopt {
         /// The container instance that has the copy.
         host: InstanceId,
         /// Where the copy is stored on `host`.
         source: Source,
-        /// The epoch stored with the copy.
+        /// The version (epoch) that the host stored with the copy.
         epoch: Revision,
     },
 }
@@ -213,7 +215,7 @@ impl Volume {
         self.operation.as_ref().filter(|operation| operation.phase < Phase::Succeeded)
     }
 
-    /// Returns whether a copy with this `epoch` is newer than both the volume and its last operation.
+    /// Returns whether a copy with the version `epoch` is newer than both the volume's record and its last operation.
     pub fn is_older_than(&self, epoch: Revision) -> bool {
         self.epoch < epoch && self.operation.as_ref().is_none_or(|operation| operation.epoch < epoch)
     }

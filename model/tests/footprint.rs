@@ -17,7 +17,8 @@ const SERVICES: usize = 20;
 const TASKS_A_SERVICE: usize = 1_000;
 const INSTANCES: usize = 200;
 
-/// The memory budget per task, in bytes. It covers only the replicated state's share of the leader's memory per task.
+/// The memory budget per task, in bytes. It covers only the replicated state, not the other memory that the leader uses
+/// for each task.
 const BYTES_A_TASK: usize = 1_536;
 
 /// Returns the resident memory of this process, in bytes.

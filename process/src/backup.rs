@@ -75,7 +75,7 @@ pub enum Error {
 }
 
 const MAGIC: &str = "BERTH BACKUP ";
-/// The format version of a backup without images, which releases that predate image backups can still read.
+/// The format version of a backup without images. Berth releases that predate image backups can still read this format.
 const VERSION: &str = "1";
 const VERSION_WITH_IMAGES: &str = "2";
 

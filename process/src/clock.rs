@@ -17,7 +17,7 @@ pub mod steady;
 #[derive(Clone)]
 pub struct Clock(Source);
 
-/// A handle that moves the [`Clock`] that was returned with it by [`Clock::manual`] or [`Clock::steppable`].
+/// A handle that moves a test [`Clock`]. [`Clock::manual`] and [`Clock::steppable`] return it together with the clock.
 #[derive(Clone, Debug)]
 pub struct ManualClock(Arc<AtomicI64>);
 

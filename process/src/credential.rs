@@ -27,14 +27,14 @@ const KIND: &str = "credential";
 /// The number of host keys retained. With weekly renewal, a backup up to a year old contains one of them.
 const RETAINED_KEYS: usize = 53;
 
-/// The interval between periodic refreshes. It can be long, because every new session also triggers a refresh, and all
-/// but one of the steps of a key rotation restart the controllers.
+/// The interval between periodic credential refreshes. It can be long, because every new session also triggers a
+/// refresh. All steps of a key rotation except one restart the controllers, and so start new sessions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The minimum time between two refreshes. Also the delay before a new key is used, so that every controller has it by
-/// then.
+/// The minimum time between two credential refreshes. Also the delay before a new key is used, so that every controller
+/// has the key by then.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The signing key and trusted CA certificates of a running agent or proxy, which [`Self::maintain`] keeps up to date.
@@ -93,7 +93,8 @@ struct Stored {
     keys: Vec<HostKey>,
     /// A new key that the controllers may or may not have recorded.
     pending: Option<HostKey>,
-    /// The CA certificates last seen in the identity file. If the operator changes them there, they replace `ca_pem`.
+    /// The CA certificates last seen in the identity file. If the operator edits the certificates in that file, the
+    /// edited ones replace `ca_pem`.
     configured_ca_pem: String,
     ca_pem: String,
     ca_version: u64,
@@ -102,8 +103,8 @@ struct Stored {
 // === impl Credential ===
 
 impl Credential {
-    /// Loads an identity file, with either a host key or a shared key, and the renewed keys and CA certificates in
-    /// `data_dir`. If `data_dir` is an empty path, keys are never renewed.
+    /// Loads an identity file, which holds either a host key or a shared key. Also loads the renewed keys and CA
+    /// certificates from `data_dir`. If `data_dir` is an empty path, keys are never renewed.
     pub fn open(component: Component, identity: &Path, data_dir: &Path, clock: Clock) -> Result<Self, Error> {
         let (cluster_id, ca_pem, key_id, key) = read_identity(component, identity)?;
         let path =

@@ -68,7 +68,7 @@ pub struct ClusterIdentity {
     /// queries them to learn whether the Raft cluster already exists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
-    /// The generation number and retired keys from earlier key rotations.
+    /// The history of key rotations: the current generation number and the retired keys.
     #[serde(flatten)]
     pub history: History,
     /// The next generation of keys, while a rotation is in progress.
@@ -180,8 +180,8 @@ impl ClusterIdentity {
         Ok(changed)
     }
 
-    /// Writes the agent, proxy, admin and CA files. During a key rotation they trust both CAs, and they get the new
-    /// access keys once the controllers accept those.
+    /// Writes the agent, proxy, admin and CA files. During a key rotation these files trust both the old and the new
+    /// CA. The new access keys are written once the controllers accept them.
     fn write_derived(&self, directory: &Path) -> Result<(), Error> {
         let keys = self.next.as_ref().filter(|next| next.is_started).map_or(self, |next| &next.identity);
         let ca_pem = || self.trusted_ca_pem();
@@ -212,8 +212,8 @@ impl ClusterIdentity {
         }
     }
 
-    /// Returns the shared access key with which proxies call controllers. Until the first rotation it is derived from
-    /// the sealing key.
+    /// Returns the shared access key with which proxies call controllers. Until the first key rotation it is derived
+    /// from the key that encrypts secrets (the sealing key).
     pub fn proxy_key(&self) -> AccessKey {
         let derived = || AccessKey::derive(Role::Proxy, &self.sealing_key_hex);
         self.history.proxy_key.clone().unwrap_or_else(derived)
@@ -262,8 +262,8 @@ impl AgentIdentity {
 // === impl ProxyIdentity ===
 
 impl ProxyIdentity {
-    /// Reads the proxies' identity file. Also accepts the agents' file, which early proxies used; with it, a proxy
-    /// receives no private keys of certificates.
+    /// Reads the proxies' identity file. Also accepts the agents' file, which early Berth proxies used. A proxy that
+    /// uses the agents' file is not sent the private keys of certificates.
     pub fn load(path: &Path) -> Result<Self, Error> {
         match file::read("proxy", path) {
             Err(Error::Kind { found, .. }) if found == "agent" => {

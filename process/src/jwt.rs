@@ -1,6 +1,6 @@
 //! Parses and verifies JSON Web Tokens and key sets of external issuers. Keys and fields that Berth does not understand
-//! are ignored (RFC 7517, section 5, and RFC 7515, section 4), whereas the parsers of `jsonwebtoken` reject the whole
-//! document. Callers check the algorithm and the claims.
+//! are ignored (RFC 7517, section 5, and RFC 7515, section 4). The parsers of `jsonwebtoken` would reject the whole
+//! document instead. Callers check the algorithm and the claims.
 
 use std::fmt;
 

@@ -55,11 +55,12 @@ const BACKLOG: u32 = 4_096;
 /// 1 s and after 3 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The HTTP/2 flow-control window of a stream. It fills 10 Gbit/s over 3 ms, and limits how much data a peer can make
-/// us buffer.
+/// The HTTP/2 flow-control window of a stream. It is sized for a 10 Gbit/s link with 3 ms of latency, and limits how
+/// much data a peer can make us buffer.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// The HTTP/2 flow-control window of a connection. Several streams can be read slowly before the other streams stall.
+/// The HTTP/2 flow-control window of a connection. It is large enough that a few slowly read streams do not stall the
+/// other streams.
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Listens on a TCP address. Port 0 selects a free port, which [`Listen::local_addr`] returns.

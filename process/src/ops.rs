@@ -119,7 +119,7 @@ async fn ready(State(readiness): State<Readiness>) -> (StatusCode, String) {
 // === impl Readiness ===
 
 impl Readiness {
-    /// Creates a readiness that starts as not ready.
+    /// Creates a [`Readiness`] that starts as not ready.
     #[expect(clippy::new_without_default, reason = "not ready is a statement, not a default")]
     pub fn new() -> Self {
         let said = watch::Sender::new(Ready { ready: false, reason: "starting".to_owned() });
@@ -135,8 +135,8 @@ impl Readiness {
         drop(self.probe.set(Box::new(probe)));
     }
 
-    /// Returns the current readiness. If that is ready, also runs the probe, and returns not ready if the probe fails
-    /// or times out.
+    /// Returns the current readiness. If the process is marked as ready, first runs the readiness probe, and returns
+    /// not ready if the probe fails or times out.
     async fn asked(&self) -> Ready {
         let said = self.current();
         let Some(probe) = self.probe.get().filter(|_| said.ready) else { return said };

@@ -14,7 +14,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The result of a health check of this host's proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The proxy responded, or is an older version without health checks.
+    /// The proxy responded, or is an older Berth version that does not support health checks.
     Healthy,
     /// The proxy is running but did not respond in time.
     Unresponsive,
@@ -55,7 +55,7 @@ pub async fn respond<F: Future<Output = ()>>(deployment: &str, region: Option<&s
         if let Ok(listener) = UnixListener::bind(health_socket(deployment, region)) {
             while let Ok((mut stream, _)) = listener.accept().await {
                 probe().await;
-                // The client may have timed out.
+                // The health-checking client may already have timed out.
                 let _ = stream.write_u8(1).await;
             }
         }

@@ -39,22 +39,24 @@ use driver::{Driver, Shared};
 pub use round::{progress, without_timeout};
 pub use status::{Failure, Round, Status};
 
-/// A reconciler's key. It is `Ord` so that rounds run in a defined order, and `Display` for logs and status reports.
+/// Identifies the resource that a reconciler works on, such as one service or one stack. It is `Ord` so that resources
+/// are reconciled in a defined order, and `Display` for logs and status reports.
 pub trait Key: Ord + Clone + fmt::Display + Send + Sync + 'static {}
 
 impl<K: Ord + Clone + fmt::Display + Send + Sync + 'static> Key for K {}
 
-/// The delay between the rounds of a key that is not converging, unless something else wakes the key.
+/// The delay between reconcile runs for a resource that is not converging, unless something else wakes the resource.
 pub const RESTLESS_PAUSE: Duration = Duration::from_secs(1);
 
-/// The default limit on a reconciler's concurrent rounds.
+/// The default limit on a reconciler's concurrent runs.
 pub const CONCURRENCY: usize = 16;
 
-/// The default number of consecutive non-quiescent rounds after which a key is rate-limited. At 200 commands per round
-/// this allows 40,000 commands for one key, more than any single step of a large service needs.
+/// The default number of consecutive reconcile runs that may leave work unfinished before the resource is rate-limited.
+/// At 200 commands per run this allows 40,000 commands for one resource, more than any single step of a large service
+/// needs.
 const RESTLESS_AFTER: u32 = 200;
 
-/// The default limit on how long a round may run without calling [`progress`].
+/// The default limit on how long a reconcile run may take without calling [`progress`].
 pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The default initial and maximum retry delays after an error. The maximum is also the longest that an operator waits
@@ -65,25 +67,26 @@ pub const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// can overflow.
 pub const LONGEST_DELAY: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// The result of one reconciliation round for a key.
+/// The result of one reconcile run for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Outcome {
-    /// The delay until the key's next round, unless something wakes the key earlier.
+    /// The delay until the resource's next reconcile run, unless something wakes the resource earlier.
     pub next_wake: Option<Duration>,
-    /// Whether the key needs no further work. If false and `next_wake` is `None`, the next round starts immediately.
+    /// Whether the resource needs no further work. If false and `next_wake` is `None`, the next reconcile run starts
+    /// immediately.
     pub quiescent: bool,
-    /// The number of commands that the round issued.
+    /// The number of commands that the reconcile run issued.
     pub commands: usize,
-    /// A human-readable explanation of what the round did, or why it did nothing.
+    /// A human-readable explanation of what the reconcile run did, or why it did nothing.
     pub reason: String,
-    /// Whether the round failed. `reason` is then the error.
+    /// Whether the reconcile run failed. `reason` is then the error.
     pub has_failed: bool,
-    /// The time during which the key ignores wake-ups. Its next round starts when this time has passed.
+    /// How long wake-ups for the resource are ignored. Its next reconcile run starts when this time has passed.
     pub not_before: Option<Duration>,
 }
 
-/// The definition of a reconciler: how to list its keys, and how to reconcile one key.
+/// The definition of a reconciler: how to list the keys of its resources, and how to reconcile one resource.
 #[must_use = "it does nothing until it is started"]
 pub struct Row<K> {
     name: &'static str,
@@ -97,7 +100,7 @@ pub struct Row<K> {
     act: Box<dyn Fn(K) -> BoxFuture<'static, Outcome> + Send + Sync>,
 }
 
-/// A handle to a running reconciler, for waking its keys and reading its status. Cheap to clone.
+/// A handle to a running reconciler, for requesting reconcile runs and reading its status. Cheap to clone.
 pub struct Handle<K> {
     name: &'static str,
     shared: Arc<Shared<K>>,
@@ -107,34 +110,34 @@ pub struct Handle<K> {
 // === impl Outcome ===
 
 impl Outcome {
-    /// Returns the outcome of a round that found nothing to do.
+    /// Returns the outcome of a reconcile run that found nothing to do.
     pub fn quiescent(reason: impl Into<String>) -> Self {
         Self::done(0, reason)
     }
 
-    /// Returns the outcome of a round that issued commands and left nothing to do.
+    /// Returns the outcome of a reconcile run that issued commands and left nothing to do.
     pub fn done(commands: usize, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self { next_wake: None, quiescent: true, commands, reason, has_failed: false, not_before: None }
     }
 
-    /// Returns the outcome of a failed round. The key is retried with the reconciler's backoff, or after the delay set
-    /// by [`Self::wake_in`].
+    /// Returns the outcome of a failed reconcile run. The resource is retried with the reconciler's backoff, or after
+    /// the delay set by [`Self::wake_in`].
     pub fn failed(error: impl fmt::Display) -> Self {
         Self { has_failed: true, ..Self::acted(0, error.to_string()) }
     }
 
-    /// Returns the outcome of a round that issued commands and needs another round to check their effect.
+    /// Returns the outcome of a reconcile run that issued commands and needs another run to check their effect.
     pub fn acted(commands: usize, reason: impl Into<String>) -> Self {
         Self { quiescent: false, ..Self::done(commands, reason) }
     }
 
-    /// Schedules the key's next round after `delay` at the latest.
+    /// Schedules the resource's next reconcile run for no later than `delay` from now.
     pub fn wake_in(self, delay: Duration) -> Self {
         Self { next_wake: Some(delay), ..self }
     }
 
-    /// Schedules the key's next round after `delay`, and not sooner even if the key is woken.
+    /// Schedules the resource's next reconcile run after `delay`, and ignores wake-ups until then.
     pub fn not_before(self, delay: Duration) -> Self {
         Self { not_before: Some(delay), ..self }
     }
@@ -143,8 +146,8 @@ impl Outcome {
 // === impl Row ===
 
 impl<K: Key> Row<K> {
-    /// Creates a reconciler that calls `act` for the keys that `keys` lists. All keys are woken every `resync`, which
-    /// should be greater than zero.
+    /// Creates a reconciler that calls `act` for each resource that `keys` lists. All resources are reconciled every
+    /// `resync`, which should be greater than zero.
     pub fn new<A, F>(
         name: &'static str,
         resync: Duration,
@@ -168,35 +171,37 @@ impl<K: Key> Row<K> {
         }
     }
 
-    /// Sets the maximum number of concurrent rounds (at least 1).
+    /// Sets the maximum number of concurrent reconcile runs (at least 1).
     pub fn concurrency(self, concurrency: usize) -> Self {
         Self { concurrency: concurrency.max(1), ..self }
     }
 
-    /// Sets the number of consecutive non-quiescent rounds (at least 1) after which a key is rate-limited.
+    /// Sets how many consecutive reconcile runs (at least 1) may leave work unfinished before the resource is
+    /// rate-limited.
     pub fn restless_after(self, rounds: u32) -> Self {
         Self { restless_after: rounds.max(1), ..self }
     }
 
-    /// Sets how long a round may run without calling [`progress`]. A round that exceeds this is cancelled, and its key
-    /// is quarantined.
+    /// Sets how long a reconcile run may take without calling [`progress`]. A run that exceeds this is cancelled. Its
+    /// resource is then quarantined: reported as an error and retried with backoff.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: timeout.min(LONGEST_DELAY), ..self }
     }
 
-    /// Sets the retry delay after a key's first error. The delay doubles with each further error, up to `longest`.
+    /// Sets the retry delay after the first error in reconciling a resource. The delay doubles with each further error,
+    /// up to `longest`.
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
         Self { backoff: (first, longest), ..self }
     }
 
-    /// Sets the minimum interval between two key listings caused by [`Handle::poke_all`], so that frequent calls are
+    /// Sets the minimum interval at which [`Handle::poke_all`] lists the resources again, so that frequent calls are
     /// cheap.
     pub fn listing_pause(self, pause: Duration) -> Self {
         Self { listing_pause: pause, ..self }
     }
 
-    /// Starts the reconciler as a task of `shutdown`. On shutdown, running rounds are cancelled at their current await
-    /// point.
+    /// Starts the reconciler as a task of `shutdown`. On shutdown, reconcile runs in progress are cancelled at their
+    /// current await point.
     pub fn start(self, shutdown: &Shutdown) -> Handle<K> {
         let (name, shared) = (self.name, Arc::new(Shared::default()));
         let (driver, status) = Driver::new(self, Arc::clone(&shared));
@@ -223,17 +228,17 @@ impl<K: Key> Handle<K> {
         self.name
     }
 
-    /// Schedules a round for `key` as soon as possible. Never blocks.
+    /// Schedules a reconcile run for the resource `key` as soon as possible. Never blocks.
     pub fn poke(&self, key: K) {
         self.shared.wake(key, Instant::now());
     }
 
-    /// Schedules a round for `key` after `delay` at the latest.
+    /// Schedules a reconcile run for the resource `key`, no later than `delay` from now.
     pub fn poke_in(&self, key: K, delay: Duration) {
         self.shared.wake(key, Instant::now() + delay.min(LONGEST_DELAY));
     }
 
-    /// Lists the keys again and schedules a round for each.
+    /// Lists the resources again and schedules a reconcile run for each.
     pub fn poke_all(&self) {
         self.shared.wake_all();
     }

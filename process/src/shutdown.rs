@@ -43,8 +43,8 @@ pub enum OnError {
     Shutdown,
 }
 
-/// The time from the start of shutdown until the process is forced to exit. It is longer than every drain, and shorter
-/// than the stop timeouts of supervisors.
+/// The time from the start of shutdown until the process is forced to exit. It is longer than any wait for tasks to
+/// finish, and shorter than the stop timeouts of supervisors.
 const LATEST_END: Duration = Duration::from_secs(12);
 
 /// The error of a drain that timed out while tasks were still running.
@@ -174,8 +174,8 @@ impl Shutdown {
         self.process.failed.load(Ordering::SeqCst)
     }
 
-    /// Logs a task's error and applies `on_error`. An error after cancellation is usually caused by it (a closed
-    /// channel, a broken stream), so it is logged but does not mark the process as failed.
+    /// Logs a task's error and applies `on_error`. An error after cancellation is usually a result of the cancellation
+    /// (a closed channel, a broken stream), so it is logged but does not mark the process as failed.
     fn on_failure(&self, name: &'static str, on_error: OnError, error: TaskError) {
         let error = chain(&*error);
         match on_error {
@@ -205,7 +205,8 @@ impl Shutdown {
     }
 }
 
-/// Installs a signal handler. Returns `None` if that fails; the process can then still trigger its own shutdown.
+/// Installs a signal handler. Returns `None` if that fails. Without the handler, the process can still trigger its own
+/// shutdown.
 fn listen(kind: SignalKind) -> Option<Signal> {
     signal(kind).inspect_err(|error| warn!(%error, ?kind, "cannot listen for a signal")).ok()
 }

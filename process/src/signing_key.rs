@@ -1,4 +1,4 @@
-//! The private keys of imported certificates: those that ring supports, and ECDSA on P-521.
+//! Loads the private keys of imported certificates. Supports the key types of the `ring` crate, and ECDSA on P-521.
 
 use std::sync::Arc;
 

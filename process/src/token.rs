@@ -28,7 +28,8 @@ pub const SESSION_METADATA: &str = "x-amz-security-token";
 /// The clock skew that is tolerated between a token's signer and its verifier.
 pub const LEEWAY: Duration = Duration::from_secs(60);
 
-/// The longest lifetime that [`verify`] accepts, apart from [`LEEWAY`]. It limits the use of a leaked token.
+/// The longest token lifetime that [`verify`] accepts, not counting [`LEEWAY`]. It limits how long a leaked token can
+/// be used.
 pub const MAX_LIFETIME: Duration = Duration::from_secs(300);
 
 const SCHEME: &str = "Bearer ";

@@ -18,19 +18,21 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::shutdown::{OnError, Shutdown};
 
-/// The number of probe rounds per watchdog timeout. Frequent rounds leave most of the timeout for a slow probe.
+/// How many times the probes run within one watchdog timeout. Running them often leaves most of the timeout for a slow
+/// probe.
 const ROUNDS: u32 = 6;
 
 /// The watchdog timeout without systemd. It is far longer than any scheduling delay on an overloaded host.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The minimum watchdog timeout under systemd. The timeout is set below systemd's, so that the process can log what is
-/// stuck before it is killed.
+/// The minimum watchdog timeout under systemd. The process's own timeout is set below systemd's, so that the process
+/// can log what is stuck before systemd kills it.
 const SHORTEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The name reported as stuck when no probe is running, which means that the probing task is not being scheduled.
+/// The component name that the watchdog reports as stuck if no probe is running. In that case the probing task itself
+/// is not being scheduled.
 const RUNTIME: &str = "the runtime's threads";
 
 /// A liveness probe. Its future completes once a component of the process has made progress.

@@ -18,8 +18,8 @@ impl ServiceGenerator for Services {
     }
 }
 
-/// Generates the server module of a service. It avoids `async_trait`, which gives each method separate bounds and so
-/// makes the compiler prove again for each that the whole state is `Send`.
+/// Generates the server module of a service. It avoids `async_trait`, which gives each method separate bounds. The
+/// compiler would then have to prove for every method that the whole state is `Send`.
 fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     let name = &service.name;
     writeln!(code, "pub mod {}_server {{", snake(name))?;

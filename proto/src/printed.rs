@@ -19,7 +19,7 @@ fn members<'a, 'b>(
     printed
 }
 
-/// Formats a value of the enum `E` by name. An unknown value, such as one from a later version, is formatted as a
+/// Formats a value of the enum `E` by name. An unknown value, such as one from a later Berth version, is formatted as a
 /// number.
 fn named<E: TryFrom<i32> + Debug>(number: &i32) -> impl Debug {
     std::fmt::from_fn(|formatter| -> Result {

@@ -51,7 +51,8 @@ pub fn path(text: &[u8]) {
     assert!(!is_plain(&given) || (is_unchanged && once == given), "{given:?}");
 }
 
-/// Checks that escaping never changes a body and finds the next request, however the stream is split into reads.
+/// Checks that the escaping of request targets never changes a body and always finds the next request, however the
+/// stream is split into reads.
 pub fn request_stream(body: &[u8], read_size: u8) {
     Escaper::default().feed(body);
     let stream = |target: &str| {

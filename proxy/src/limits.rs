@@ -29,16 +29,18 @@ pub(crate) const RELAYED_HEADERS: usize = 100;
 /// How long the relay waits for the rest of a request before hyper reads it. Many clients write the head and the body separately.
 pub(crate) const GATHER: Duration = Duration::from_millis(10);
 
-/// The most that the relay reads from a target at a time, and so the most that it buffers for a slow client.
+/// The maximum number of bytes that the relay reads from a target at a time. This also limits what it buffers for a
+/// slow client.
 pub(crate) const READ_BYTES: usize = 256 << 10;
 
 /// Up to this size, the parts of a response are copied into one write. Source: the size of a TLS record.
 pub(crate) const COPIED_BYTES: usize = 16 << 10;
 
-/// The most output that an HTTP/2 connection buffers before it has to write.
+/// The maximum number of output bytes that an HTTP/2 connection buffers before it has to write.
 pub(crate) const CORKED_BYTES: usize = 64 << 10;
 
-/// A response whose head is still incomplete at this size becomes 502. Source: hyper's default.
+/// The size limit of a response head. If the head is still incomplete at this size, the client gets 502. Source:
+/// hyper's default.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 408 << 10;
 
 /// The maximum size of a response's chunk extensions, and of its trailers. A response with more is cut off. Source:
@@ -72,8 +74,8 @@ pub(crate) const DRAIN: Duration = Duration::from_secs(5);
 /// At shutdown, how long a newly connected client gets to send its first request.
 pub(crate) const FIRST_REQUEST: Duration = Duration::from_secs(1);
 
-/// The first retry interval for binding a port that is in use. `BIND_RETRY` is the later interval, and `BIND_TOLD` the
-/// interval between warnings.
+/// The initial interval between attempts to bind a port that is in use. `BIND_RETRY` is the interval between later
+/// attempts, and `BIND_TOLD` the interval between warnings.
 pub(crate) const BIND_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(2);
 pub(crate) const BIND_TOLD: Duration = Duration::from_secs(60);
@@ -99,7 +101,7 @@ pub(crate) const STREAMS: u32 = 128;
 
 /// The size of the buffer for undelivered access log lines. Further lines are dropped, and their number is logged.
 pub(crate) const ACCESS_LOG_BYTES: usize = 16 << 20;
-/// The size of a batch of access log lines. A controller accepts twice as much.
+/// The maximum size of a batch of access log lines. A controller accepts batches of twice this size.
 pub(crate) const ACCESS_LOG_BATCH_BYTES: usize = 512 << 10;
 pub(crate) const ACCESS_LOG_BATCH: usize = 5_000;
 
@@ -112,9 +114,9 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// How long a connection that hyper serves must be idle before it returns to the relay, which frees its buffers.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
-/// The maximum number of concurrent client connections. Further clients are rejected. An idle connection uses under 2
-/// KB without TLS, or 22 KB while hyper serves it, until it has been idle for [`QUIET`]. A request uses at most a small
-/// multiple of [`HEAD_BYTES`].
+/// The maximum number of concurrent client connections. Further clients are rejected. An idle connection without TLS
+/// uses under 2 KB. While hyper serves it, which lasts until it has been idle for [`QUIET`], it uses 22 KB. A request
+/// uses at most a small multiple of [`HEAD_BYTES`].
 const CLIENTS: usize = 50_000;
 
 /// The maximum number of UDP flows. Each flow connects one client to a target over a separate socket.

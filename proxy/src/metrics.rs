@@ -119,8 +119,8 @@ fn responses(encoder: &mut DescriptorEncoder<'_>, groups: &[TargetGroupReport]) 
     Ok(())
 }
 
-/// Merges the fine-grained latency buckets of a report into one bucket per doubling, from 256 µs to 67 s. The encoder
-/// writes `f64::MAX` as `+Inf`.
+/// Merges the fine-grained latency buckets of a report into buckets whose bounds double, from 256 µs to 67 s. The
+/// encoder writes `f64::MAX` as `+Inf`.
 fn buckets(fine: &[u64]) -> Vec<(f64, u64)> {
     let bounds = (8..=26).map(|power| f64::from(1 << power) / 1e6).chain([f64::MAX]);
     let mut buckets: Vec<_> = bounds.map(|bound| (bound, 0)).collect();

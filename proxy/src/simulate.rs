@@ -1,8 +1,9 @@
 //! Simulated proxies (`--sim-count`), for measuring what a large fleet costs the controllers.
 //!
-//! Each has the real session over its own TLS connection. It listens on no port and contacts no target: its health checks pass
-//! on the real schedule. A single one builds the whole routing table. Several retain only the target groups that they check,
-//! because a thousand copies of the table would not fit into one process.
+//! Each simulated proxy runs a real controller session over its own TLS connection. It listens on no port and contacts
+//! no target: its health checks pass on the real schedule. A process that simulates one proxy builds the whole routing
+//! table. If it simulates several, each retains only the target groups that it checks, because a thousand copies of the
+//! table would not fit into one process.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -225,7 +225,8 @@ async fn a_pooled_connection_closed_by_the_target_fails_no_request() {
         let closed = server.closed.load(Ordering::SeqCst);
         let answers = ask(port, request).await;
         assert!(answers[0].ends_with("once"), "{answers:?}");
-        // Wait for the close. A request sent before it might have been processed, so the proxy could not retry it.
+        // Wait until the server has closed the connection. A request sent earlier might have been processed, so the
+        // proxy could not retry it.
         until(|| server.closed.load(Ordering::SeqCst) > closed).await;
     }
     shutdown.drain(PATIENCE).await.expect("the proxy shuts down in time");

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::{Builder, EnterGuard, Handle};
 
-/// The number of per-thread slots in a target's connection pool. With more threads than this, threads share slots.
+/// The number of per-thread partitions (slots) of a target's connection pool. If there are more threads than this, some
+/// share a partition.
 pub(crate) const PLACES: usize = 16;
 
 /// The threads that serve clients, each with its own single-threaded runtime.
@@ -21,7 +22,7 @@ thread_local! {
     static PLACE: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Returns the current thread's slot in a target's connection pool.
+/// Returns the index of the current thread's partition of a target's connection pool.
 pub(crate) fn place() -> usize {
     PLACE.get()
 }

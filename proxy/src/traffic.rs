@@ -128,7 +128,7 @@ impl Traffic {
         self.routes().faults.iter().map(|(arn, faults)| faults.report(arn)).collect()
     }
 
-    /// Reserves a slot for one more client connection. Returns `None` at the connection limit.
+    /// Takes a permit for one more client connection. Returns `None` at the connection limit.
     pub(crate) fn seat(&self) -> Option<Seat> {
         let seated = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let seat = Seat(self.clone());
@@ -170,7 +170,7 @@ impl Traffic {
         Arc::clone(&self.0.routes.read())
     }
 
-    /// Returns the shutdown scope that owns the connections of clients and to targets.
+    /// Returns the shutdown scope that owns the client connections and the target connections.
     pub(crate) fn scope(&self) -> &Shutdown {
         &self.0.shutdown
     }

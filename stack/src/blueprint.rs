@@ -1,6 +1,7 @@
 //! A template with its parameters: which resources it has, in which order, and with which properties.
 //!
-//! A blueprint is a pure function of the template and its [`Inputs`], so a new leader and a rollback get the same one.
+//! A blueprint is a pure function of the template and its [`Inputs`], so a new leader or a rollback computes the same
+//! blueprint again.
 
 mod build;
 mod evaluate;
@@ -71,7 +72,7 @@ pub struct Scope {
     pub stack_id: String,
 }
 
-/// A resource whose condition is true.
+/// A template resource that is part of the stack: it has no condition, or its condition is true.
 #[derive(Clone, Debug)]
 pub struct Node {
     /// The resource's logical id, type and properties, as far as they are known.
@@ -93,7 +94,7 @@ pub enum Policy {
     RetainExceptOnCreate,
 }
 
-/// An output whose condition is true.
+/// A template output that is part of the stack: it has no condition, or its condition is true.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
     /// The output's name in the template.
@@ -163,7 +164,8 @@ impl Blueprint {
         build::build(template, inputs, scope)
     }
 
-    /// Returns the lookups that the caller must still add to the inputs. Their results may require further lookups.
+    /// Returns the account values (such as exports) that the caller must still look up and add to the inputs. Their
+    /// results may require further lookups.
     pub fn missing(&self) -> &BTreeSet<Lookup> {
         &self.missing
     }

@@ -16,7 +16,8 @@ pub const NAME_BYTES: usize = 255;
 pub const DEPTH: usize = 64;
 /// The bytes that one evaluation of a template may produce, intermediate results included.
 pub const EVALUATION_BYTES: usize = 16 << 20;
-/// The maximum size of one resource's properties as JSON. They are stored with each step.
+/// The maximum size of one resource's properties as JSON. The properties are stored with each step of a stack
+/// operation.
 pub const PROPERTY_BYTES: usize = 256 << 10;
 /// The maximum size of an output's value.
 pub const OUTPUT_BYTES: usize = 4096;

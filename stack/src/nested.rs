@@ -1,6 +1,7 @@
 //! Nested stacks. They are created through the API like any other resource.
 //!
-//! An updated nested stack postpones its cleanup until its parent's outcome is known, and rolls back with it.
+//! An updated nested stack postpones its cleanup until the outcome of the parent stack is known, and rolls back if the
+//! parent does.
 
 use std::collections::BTreeMap;
 

@@ -167,8 +167,9 @@ pub trait Type: Send + Sync {
     /// event.
     fn note(&self, properties: &Properties) -> Option<String>;
 
-    /// Creates the resource with one call, or finds the result of an earlier attempt if [`Context::is_repeated`]. It
-    /// must not adopt a resource that it did not create. After a permanent failure, no resource exists.
+    /// Creates the resource with one call. If [`Context::is_repeated`] is set, it may find the result of an earlier
+    /// attempt instead. It must not adopt a resource that it did not create. After a permanent failure, no resource
+    /// exists.
     async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure>;
 
     /// Updates the resource from `old` to `new`, and may change `physical`. It also runs after [`Self::create`], with

@@ -1,4 +1,4 @@
-//! Authorisation, as users meet it with boto3, the CLI and the console.
+//! Tests of authorisation through boto3, the CLI and the console.
 
 use berth_proto::DESCRIPTOR_SET;
 use berth_tests::harness::fleet::Fleet;

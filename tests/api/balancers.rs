@@ -1,4 +1,4 @@
-//! Load balancers, dashboards and metric filters, as stacks written for AWS use them.
+//! Tests of load balancers, dashboards and metric filters, used in the way that stacks written for AWS use them.
 
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::{require_aws_clients, require_docker};

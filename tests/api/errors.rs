@@ -1,5 +1,5 @@
-//! Checks that every error that AWS's API model lists for an operation is either provoked and compared with a golden
-//! file, or listed as impossible.
+//! Checks the errors that AWS's API model lists for each operation. Each error must be provoked and compared with a
+//! golden file, or else be listed as impossible.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ async fn a_controller_without_a_quorum_fails_every_request() {
     fleet.allow_disturbance();
     fleet.kill(Member::Controller(1));
     fleet.kill(Member::Controller(2));
-    // Until it notices the loss, a leader proposes writes, and their result is unknown.
+    // Wait for the survivor to step down. Until a leader notices that it has lost its quorum, it proposes writes whose
+    // outcome is unknown.
     until("the survivor is not the leader", Duration::from_secs(60), async || {
         let log = fleet.log(Member::Controller(0));
         let count = |text| log.matches(text).count();

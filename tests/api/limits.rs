@@ -1,4 +1,5 @@
-//! Input limits: the generated table, every protocol, and data that an earlier version stored without them.
+//! Tests of input limits: the generated table of limits, their enforcement in every protocol, and data that an earlier
+//! Berth version stored without limits.
 
 use std::collections::BTreeMap;
 use std::path::Path;

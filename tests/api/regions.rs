@@ -15,7 +15,7 @@ async fn regions_do_not_see_one_another() {
     let mut fleet = builder.spare_agent_flag("--region eu-west-1").start().await;
     let clients = Clients::new(&python, &fleet);
     clients.run("regions.py").await;
-    // Start the spare agent now that its cluster exists, in its region only.
+    // Start the spare agent now that its cluster exists. The cluster exists only in that agent's region.
     fleet.start(Member::Agent(1)).await;
     clients.run("regions_life.py").await;
     command_line(&fleet).await;

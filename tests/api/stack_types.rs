@@ -1,4 +1,4 @@
-//! CloudFormation's resource types against the services that they call.
+//! Tests of CloudFormation's resource types against the real services that they call.
 
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::require_aws_clients;

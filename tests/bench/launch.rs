@@ -14,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::{rate, report};
 
 const CONTAINERS: usize = 60;
-/// The concurrency of the `docker run` loop. A higher value does not make it faster.
+/// The concurrency of the `docker run` loop. More concurrency than this does not make the loop faster.
 const AT_ONCE: usize = 6;
 /// The number of containers that are started one by one, unless `BUDGET` runs out first.
 const ROUNDS: usize = 100;

@@ -91,8 +91,8 @@ async fn compare() -> Result<()> {
     Ok(())
 }
 
-/// Measures how the proxy's memory grows as a target is added and removed repeatedly. The second round reuses what the
-/// first allocated, and pauses because changes within 50 ms are merged.
+/// Measures how the proxy's memory grows as a target is added and removed repeatedly. The second round reuses the
+/// memory that the first allocated. It pauses after each change, because changes within 50 ms of each other are merged.
 async fn change_targets(fleet: &Fleet, pid: u32, (group, port): (&str, u16)) -> Result<()> {
     for (round, pause) in [("first", Duration::ZERO), ("next", Duration::from_millis(55))] {
         let (before, began) = (memory_kib(pid)?, Instant::now());

@@ -24,8 +24,8 @@ const CHANGES: usize = 5;
 const RECONNECTS: usize = 3;
 /// A pause for the background work that follows deployments.
 const SETTLE: Duration = Duration::from_secs(5);
-/// The wait after a disruption. It is longer than the heartbeat timeout, so any host that will be declared lost has
-/// been by then.
+/// The wait after a disruption. It is longer than the heartbeat timeout, so that any host that stays silent is declared
+/// lost before the wait ends.
 const AFTERMATH: Duration = Duration::from_secs(12);
 /// The time limit for the whole run of one fleet size.
 const LIMIT: Duration = Duration::from_secs(3_600);
@@ -41,7 +41,7 @@ struct Run {
     figures: Figures,
 }
 
-/// Names and values, in the order in which they were measured.
+/// The names and values of the benchmark's results, in the order in which they were measured.
 type Figures = Vec<(&'static str, f64)>;
 
 pub(crate) async fn measure() {
@@ -117,7 +117,7 @@ impl Run {
     }
 
     /// Measures the reconnection of all hosts, counting CPU and bytes until every host is up to date. Idle usage during
-    /// that time is subtracted, because it would count the size of the fleet twice.
+    /// that time is subtracted. Otherwise the fleet's size would count twice, in the idle rate and in the duration.
     async fn reconnect(&mut self) -> Result<()> {
         let mut rounds = Vec::new();
         for _ in 0..RECONNECTS {

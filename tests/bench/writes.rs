@@ -87,7 +87,8 @@ pub(crate) async fn measure() {
     }
     let mut slots = interval(SLOT);
     slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first tick completes immediately. Wait for the second, so that the first slot stays empty.
+    // The first tick completes immediately. Wait for the second, so that one full interval passes before the first
+    // round.
     slots.tick().await;
     slots.tick().await;
     for (load, clients) in LOADS {
@@ -142,7 +143,8 @@ async fn round(store: &Store, clients: Range<usize>, slots: &mut Interval) -> Re
     Ok(Round { per_second: count / elapsed.as_secs_f64(), cpu_us, latencies })
 }
 
-/// Lets clients write while `goes_on` holds for the store's count of writes. Returns how long each write took.
+/// Makes the clients write for as long as `goes_on` returns true for the store's number of writes. Returns how long
+/// each write took.
 async fn write(
     store: &Store,
     clients: Range<usize>,

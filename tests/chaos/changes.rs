@@ -17,7 +17,8 @@ const JOB: &str = "job";
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Registers a short task that has one of everything that could leak: an address, a volume, a cgroup and a reservation.
+/// Registers a short-lived task that has one of each resource that could leak: an address, a volume, a cgroup and a
+/// capacity reservation.
 pub(crate) async fn register_job(api: &Api) -> Result<()> {
     let text = |text: &str| Some(text.to_owned());
     let container = ecs::ContainerDefinition {
@@ -64,7 +65,7 @@ pub(crate) fn job_request(count: i32) -> ecs::RunTaskRequest {
     }
 }
 
-/// Sends the change to each controller in turn, and completes when one acknowledges it.
+/// Sends the operator's change to each controller in turn, and completes when one acknowledges it.
 pub(crate) fn request(cluster: &Cluster, change: Change, round: u64) -> impl Future<Output = ()> + use<> {
     let controller = |host: usize| (cluster.apis[host].clone(), cluster.connect(host, Clock::system()));
     let controllers: Vec<_> = (0..HOSTS).map(controller).collect();

@@ -1,4 +1,4 @@
-//! The invariant checks of a chaos run. `exclusive` runs all the time, and the others after each round.
+//! The invariant checks of a chaos run. `exclusive` runs all the time, and the others after each round of faults.
 
 pub(crate) mod durability;
 pub(crate) mod exclusive;

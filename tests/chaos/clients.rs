@@ -1,8 +1,8 @@
 //! The clients that run throughout a chaos test, and the records of their requests.
 //!
-//! Two clients per controller race on one parameter, which is replaced every few seconds and then checked for
-//! linearizability. Another client per controller writes parameters that must never be lost. One more places shop
-//! orders through the virtual IP.
+//! Two clients per controller race on one parameter. Every few seconds they move to a new parameter, and the old one's
+//! history is checked for linearizability. Another client per controller writes parameters that must never be lost. One
+//! more client places orders in the example shop through the virtual IP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// The operation histories that have not been checked yet, by key.
+    /// The operation histories that have not been checked yet, by the key (number) of their parameter.
     histories: BTreeMap<u64, Vec<Operation>>,
     last_value: u64,
     /// The acknowledged parameters, which must never be lost.
@@ -101,7 +101,7 @@ impl Clients {
         self.origin.elapsed().as_secs() / KEY_LIFETIME_S
     }
 
-    /// Whether every history up to this key has been checked.
+    /// Whether the history of every parameter up to this key (parameter number) has been checked.
     pub(crate) fn has_checked(&self, key: u64) -> bool {
         self.current_key() > key && self.records().histories.range(..=key).next().is_none()
     }
@@ -131,7 +131,8 @@ impl Clients {
 
     async fn perform(&self, controller: usize, call: Call, limit: Duration) -> Outcome {
         let (key, at) = {
-            // The key is chosen under the lock, so no operation is added to a history that was checked.
+            // The parameter's key is chosen under the lock, so no operation is added to a history that was already
+            // checked.
             let mut records = self.records();
             let (key, invoked) = (self.current_key(), self.origin.elapsed());
             let history = records.histories.entry(key).or_default();
@@ -241,8 +242,8 @@ impl Clients {
     }
 }
 
-/// Classifies an API error. It counts as a definite failure only if the API promises that the request had no effect,
-/// which the linearizability check then verifies.
+/// Classifies an API error. An error counts as a definite failure only if the API promises that the request had no
+/// effect. The linearizability check then verifies that promise.
 fn classify(status: &Status) -> Outcome {
     let says = |text| status.message().contains(text);
     match status.code() {

@@ -1,7 +1,8 @@
 //! The cluster of a chaos run: three hosts, each with its own controller, agent, proxy, Docker daemon, two small disks
 //! and wall clock.
 //!
-//! The cluster also acts as systemd: whenever a run waits, it restarts the processes that no fault keeps down.
+//! The cluster also acts as systemd: whenever the run waits, exited processes are restarted, unless an active fault
+//! keeps them down.
 
 mod setup;
 
@@ -38,7 +39,7 @@ pub(crate) const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
 pub(crate) const SERVICES: [&str; 4] = ["shop-db", "shop-queue", "shop-web", "shop-worker"];
 pub(crate) const VOLUME: &str = "shop_data";
 pub(crate) const RPC_PORT: u16 = 7400;
-/// The ports of `/readyz`.
+/// The ports on which the servers serve `/readyz`.
 pub(crate) const OPS_PORTS: [(Program, u16); 3] =
     [(Program::Controller, 7401), (Program::Agent, 7411), (Program::Proxy, 7482)];
 
@@ -66,7 +67,7 @@ pub(crate) struct Cluster {
     pub(crate) topology: Arc<Mutex<Topology>>,
     pub(crate) kernel: Kernel,
     pub(crate) alarm: Alarm,
-    /// Notes on restarts that no fault caused and that are not violations.
+    /// Notes on restarts that were not caused by an injected fault, but do not count as violations.
     pub(crate) notes: Vec<String>,
     pub(crate) apis: Vec<Api>,
     pub(crate) logs: PathBuf,

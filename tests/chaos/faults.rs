@@ -25,7 +25,7 @@ pub(crate) struct Active {
     pub(crate) kind: Kind,
     pub(crate) host: usize,
     pub(crate) description: String,
-    /// The fault's index in its round.
+    /// The fault's index among the faults of its round.
     position: usize,
     container: Option<Container>,
 }
@@ -72,7 +72,7 @@ pub(crate) async fn inject(
         Kind::PowerCut => {
             let init = cluster.topology.lock().inits[host].context("the host is off")?;
             cluster.power_off(host);
-            // The kernel lets an init process exit only after all other processes of its namespace.
+            // The kernel lets an init process exit only after all other processes of its PID namespace have exited.
             reaches(init, None).await?;
         }
     }
@@ -186,7 +186,7 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
 fn fill(cluster: &Cluster, host: usize, disk: Disk) -> Result<()> {
     let dir = cluster.disk(host, disk).join("ballast");
     fs::create_dir_all(&dir)?;
-    // The bulk is allocated without writing it, and with some room for concurrent writers.
+    // Allocate most of the free space without writing to it, and leave some room for concurrent writers.
     let script = "fallocate --length $(($(stat -f -c '%a * %S' .) - 1048576)) bulk";
     let _ = output(Command::new("sh").args(["-c", script]).current_dir(&dir));
     let mut rest = File::options().create(true).append(true).open(dir.join("rest"))?;
@@ -207,7 +207,8 @@ async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) ->
     if cut == Cut::Isolated {
         ports.extend([(0, host + 1), (host + 1, 0)]);
     }
-    // A later fault gets an earlier nftables hook priority, so that its counters see the probe.
+    // A later fault gets an earlier nftables hook priority, so that its packet counters see the probe that verifies the
+    // fault.
     let table = format!("bridge fault{position}");
     let mut script = format!(
         "add table {table}; add chain {table} cut {{ type filter hook forward priority {}; }}",

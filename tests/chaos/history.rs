@@ -1,6 +1,8 @@
-//! Decides whether the history of one parameter is linearizable: Wing and Gong's search, with Lowe's cache of visited states.
+//! Decides whether the history of one parameter is linearizable: Wing and Gong's search, with Lowe's cache of visited
+//! states.
 //!
-//! An operation with an unknown outcome may take effect at any time after its invocation, or never. One that failed had no effect.
+//! An operation with an unknown outcome may take effect at any time after its invocation, or never. An operation that
+//! failed had no effect.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -139,7 +141,7 @@ mod tests {
         rows.iter().map(operation).collect()
     }
 
-    /// Tries every order, without any of the search's shortcuts.
+    /// Checks linearizability by trying every order of the operations, without the shortcuts of the real search.
     fn has_order(state: Option<Stored>, remaining: &[Operation]) -> bool {
         let is_known = |operation: &Operation| operation.outcome != Unknown;
         !remaining.iter().any(is_known)
@@ -201,7 +203,8 @@ mod tests {
                 let call = [Read, Read, Put(value), Create(value), Delete][random.below(5) as usize];
                 let outcome;
                 (state, outcome) = apply(state, call);
-                // The intervals do not always agree with the order in which the calls were applied.
+                // Randomise each call's start and end, so that they do not always agree with the order in which the
+                // calls were applied.
                 let from = value + random.below(6);
                 (from, from + random.below(3), call, if random.below(4) == 0 { Unknown } else { outcome })
             };

@@ -1,7 +1,8 @@
-//! `make chaos`: runs the shop example on three hosts under a seeded schedule of faults, and checks what Berth guarantees.
+//! `make chaos`: runs the shop example on three hosts under a seeded schedule of faults, and checks what Berth
+//! guarantees.
 //!
-//! Exits with 0 if all checks passed, 1 after a violation, and 2 if the run itself failed. `--plant all` exits with 0 if every
-//! planted bug failed its own check.
+//! Exits with 0 if all checks passed, 1 after a violation, and 2 if the run itself failed. `--plant all` introduces
+//! bugs on purpose, and exits with 0 if the matching check detected each of them.
 #![forbid(unsafe_code)]
 
 mod changes;

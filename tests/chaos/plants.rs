@@ -1,7 +1,7 @@
-//! Planted bugs, which prove that the checks work.
+//! Planted bugs: violations that are caused on purpose, to prove that the checks detect them.
 //!
 //! Each causes a real violation in the running cluster from outside, without notifying the checks. Berth itself has no
-//! switch for them.
+//! switch for these bugs.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(crate) const PLANTS: [Plant; 9] = [
 pub(crate) struct Plant {
     pub(crate) name: &'static str,
     bug: Bug,
-    /// The check that this bug must make fail.
+    /// The check that must detect this planted bug.
     pub(crate) check: Check,
     /// The strings that the violation's message must contain.
     evidence: &'static [&'static str],

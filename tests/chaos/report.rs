@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, host_name};
 use crate::progress::say;
 use crate::schedule::HOSTS;
 
-/// The minimum number of operations per round that a run must have checked.
+/// The minimum number of client operations that a run must have checked per round of faults.
 const LEAST_OPERATIONS: usize = 20;
 const LEAST_SAMPLES: usize = 3;
 
@@ -29,7 +29,7 @@ pub(crate) struct Summary {
     pub(crate) rounds: usize,
     /// The number of faults whose effect was observed, by kind.
     pub(crate) faults: BTreeMap<String, usize>,
-    /// The number of acknowledged changes, by kind.
+    /// The number of acknowledged operator changes (such as deployments), by kind.
     pub(crate) changes: BTreeMap<String, usize>,
     pub(crate) counts: Counts,
     pub(crate) writer_samples: usize,
@@ -38,7 +38,8 @@ pub(crate) struct Summary {
     pub(crate) notes: BTreeMap<String, usize>,
 }
 
-/// Saves the state of the API and the hosts next to the logs, as far as they respond.
+/// Saves the state of the API and the hosts next to the logs. If one of them does not respond, the error is saved
+/// instead.
 pub(crate) fn save_state(cluster: &Cluster) {
     let save = |name: String, text: Result<String>| {
         let _ = fs::write(cluster.logs.join(name), text.unwrap_or_else(|error| format!("{error:#}")));

@@ -1,4 +1,5 @@
-//! One run: deploys the shop, starts the clients, and plays rounds. All checks must pass before the next round starts.
+//! One chaos run: deploys the shop example, starts the clients, and injects faults in rounds. All checks must pass
+//! before the next round starts.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,7 @@ use crate::violation::{Check, Violation};
 /// The deadline for each condition that must hold after the faults are healed. It covers the backoff of a service that
 /// crashed repeatedly.
 const DEADLINE: Duration = Duration::from_secs(420);
-/// The shorter deadline for the check that a planted bug is expected to make time out.
+/// A shorter deadline than `DEADLINE`, for the check that is expected to time out because of a planted bug.
 const PLANTED_DEADLINE: Duration = Duration::from_secs(60);
 /// How long a run may exceed its planned length before it counts as hung.
 const OVERTIME: Duration = Duration::from_secs(3_600);
@@ -41,7 +42,7 @@ pub(crate) struct Options {
 struct Run<'a> {
     cluster: &'a mut Cluster,
     clients: Clients,
-    /// The check that the planted bug must make fail.
+    /// The check that must detect the planted bug.
     planted: Option<Check>,
     summary: Summary,
 }
@@ -97,8 +98,8 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Resu
 // === impl Run ===
 
 impl Run<'_> {
-    /// Plants bugs to prove the checks. A single bug ends the run with its violation. With several, each is undone, and
-    /// all checks must pass before the next.
+    /// Plants bugs to prove that the checks detect them. With a single bug, its violation ends the run. With several,
+    /// each bug is undone, and all checks must pass before the next is planted.
     async fn prove(&mut self, plants: &[Plant], mut roles: Roles) -> Result<()> {
         for plant in plants {
             say(&format!("planting {}", plant.name));

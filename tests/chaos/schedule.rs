@@ -1,4 +1,4 @@
-//! The rounds of a run, as a pure function of the seed.
+//! The schedule of a chaos run: its rounds of faults and operator changes, as a pure function of the seed.
 //!
 //! Faults and changes are drawn from shuffled decks, so every kind occurs once before any occurs again.
 
@@ -11,8 +11,8 @@ pub(crate) const HOSTS: usize = 3;
 /// The sizes of clock jumps, in seconds. Tokens allow a minute of skew, so the larger jumps also cut a host off.
 const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
 
-/// How long faults stay active, in seconds. The values range from below every timeout to beyond the timeouts for lost
-/// hosts and health checks.
+/// How long faults stay active, in seconds. The shortest value is below every timeout, and the longest exceeds the
+/// timeouts for lost hosts and health checks.
 const HOLDS: [u64; 6] = [2, 6, 14, 18, 25, 40];
 
 const CHANGES: [Change; 9] = [
@@ -74,14 +74,14 @@ pub(crate) enum Change {
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
-    /// The delay after the round's change or the previous fault.
+    /// The delay before this fault, counted from the round's operator change or from the previous fault.
     pub(crate) delay: Duration,
-    /// Selects the container, or the size of a clock step.
+    /// A number that selects the container to hit, or the size of a clock jump.
     pub(crate) choice: usize,
 }
 
-/// The kind of a fault. A round injects faults in this order, so that none prevents verifying the effect of a later
-/// one.
+/// The kind of a fault. A round injects faults in the order of these variants, so that an earlier fault never prevents
+/// verifying the effect of a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     ClockForward,

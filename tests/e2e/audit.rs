@@ -59,8 +59,8 @@ async fn the_trail_is_read_with_a_warning_while_one_controller_is_new_and_anothe
     has_clusters(&fleet, &["first"]).await;
     fleet.start(Member::Controller(2)).await;
     until("three controllers vote", SOON, async || crate::recovery::voters(&fleet, 3).await).await;
-    // Delete the second controller's trail, as if it had just joined. It cannot complete its copy while the third is
-    // down.
+    // Delete the second controller's audit trail, as if that controller had just joined. It cannot finish copying the
+    // audit trail while the third controller is down.
     fleet.kill(Member::Controller(2));
     fleet.kill(Member::Controller(1));
     std::fs::remove_dir_all(fleet.data_dir(Member::Controller(1)).join("audit")).unwrap();

@@ -127,7 +127,7 @@ async fn a_push_that_does_not_fit_is_rejected_and_leaves_the_disk_to_raft() {
     fleet.start(Controller(0)).await;
     create_repository(&fleet).await;
 
-    // On so small a disk, blobs may use three sixteenths of the space, less what other data uses.
+    // On a disk this small, blobs may use three sixteenths of the space, minus what other data uses.
     let large = Layer::random(3, 48 * MIB);
     until("the registry says that it is full", SOON, async || {
         let error = Client::of(&fleet, 0).push_blob(APP, &large).await.expect_err("the layer does not fit");

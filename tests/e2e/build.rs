@@ -105,7 +105,7 @@ async fn up(laptop: &Laptop<'_>) {
     assert_eq!(zones.len(), 2, "both hosts run it: {tasks:?}");
     assert!(tasks[0].containers[0].image().contains("/default/web@sha256:"), "{tasks:?}");
 
-    // Without the cache, the layers are compressed again, to the same digests.
+    // Without the layer cache, the layers are compressed again, and get the same digests as before.
     std::fs::remove_file(fleet.ca_file().with_file_name("cache/layers.json")).expect("the cache exists");
     let same = laptop.succeed("up web .").await;
     assert!(same.notes.contains("0 of 2 layers uploaded"), "{}", same.notes);

@@ -1,4 +1,5 @@
-//! A template through the AWS CLI: from `aws cloudformation deploy` to a response, and from a crash to its explanation.
+//! Tests of a CloudFormation template through the AWS CLI. `aws cloudformation deploy` must lead to a service that
+//! responds, and a crash must be explained.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -60,7 +60,8 @@ async fn controllers_join_and_leave_while_tasks_run() {
     // election can interrupt it.
     until("the leader is removed", SOON, async || {
         match fleet.api().admin.remove_controller(request.clone()).await {
-            // The id is unknown because an interrupted attempt succeeded. The voters are counted below.
+            // The controller's id is unknown because an earlier, interrupted attempt removed it. The voters are counted
+            // below.
             Err(status) if status.code() == tonic::Code::InvalidArgument => Ok(()),
             response => Ok(response.map(drop)?),
         }

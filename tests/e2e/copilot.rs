@@ -1,4 +1,5 @@
-//! `berth apply` with a Copilot workspace: from manifests to requests, names and a job's run.
+//! Tests of `berth apply` with a Copilot workspace: the deployed manifests must serve requests, resolve names and run a
+//! job.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -102,8 +102,8 @@ async fn a_local_machine_survives_interrupted_calls_and_leaves_nothing() {
         ..Create::default()
     };
 
-    // Interrupt the call later each time, until the machine runs. The assertions below must hold wherever the
-    // interruption falls.
+    // Interrupt the `create` call a little later in each attempt, until the machine runs. The assertions below must
+    // hold wherever the interruption falls.
     let one = request("one");
     let mut limit = Duration::from_millis(10);
     until("a create completes", LATER, async || {
@@ -163,8 +163,8 @@ async fn a_dev_cluster_adds_a_machine_and_removes_it_with_the_rest() {
     call("capacity create extra --min 1 --max 1 --shape t3.micro --wait").unwrap();
     call("task-definition register -f deploy/demo/web.json").unwrap();
     let port = port::reserve().unwrap();
-    // A task counts as healthy only if every proxy reaches it, so the local proxy must reach the new machine's task,
-    // and the reverse.
+    // A task counts as healthy only if every proxy reaches it. So the local proxy must reach the new machine's task,
+    // and the new machine's proxy must reach the local task.
     let service =
         "service create web --task-definition web --desired-count 2 --placement-constraint distinctInstance";
     call(&format!("{service} --port 8080 --expose {port} --wait")).unwrap();

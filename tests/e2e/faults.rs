@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::SOON;
 
-/// Declares the fault injection capability, which an agent does not offer without netem, so that the faults that need
-/// no netem can still be tested.
+/// An agent flag that declares the fault injection capability. Without netem an agent does not offer that capability,
+/// but the faults that need no netem should still be tested.
 const DECLARED: &str = "--attribute=ecs.capability.fault-injection=declared";
 
 /// A Python script that prints how many milliseconds it took to open a connection.

@@ -1,7 +1,7 @@
-//! Data, flags and field numbers of commit 4e39740, format 1, still work.
+//! Tests that the data, flags and field numbers of commit 4e39740 (storage format 1) still work.
 //!
 //! `stored.tar.gz` has a controller's data and keys from that commit. The files beside it have the output of `berth`
-//! for that data, the help texts, and the schema's field numbers. Never change them.
+//! for that data, the help texts, and the schema's field numbers. Never change these fixtures.
 
 use berth_tests::harness::fleet::Fleet;
 

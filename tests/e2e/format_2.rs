@@ -1,7 +1,7 @@
-//! Data, flags and field numbers of commit f66c109, format 2, still work.
+//! Tests that the data, flags and field numbers of commit f66c109 (storage format 2) still work.
 //!
-//! `format_2/record.py` wrote the fixtures: the data directories of a controller, an agent and a proxy, and the API's responses at
-//! that time. Never change them.
+//! `format_2/record.py` wrote the fixtures: the data directories of a controller, an agent and a proxy, and the API's
+//! responses at that time. Never change them.
 
 use anyhow::ensure;
 use berth_tests::harness::client::here;
@@ -46,7 +46,7 @@ async fn stored_data_opens() {
     })
     .await;
 
-    // Without a controller, the proxy can only know the rule from its own data.
+    // No controller is running, so the proxy can only know the listener rule from its own data directory.
     fleet.stop(Member::Agent(0)).await;
     fleet.stop(Member::Controller(0)).await;
     unpack(&archive, "proxy", &fleet.scratch("proxy").join("data")).unwrap();

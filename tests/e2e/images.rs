@@ -202,8 +202,8 @@ async fn an_image_of_a_private_registry_is_pulled_with_the_credentials_of_its_de
         })
         .await;
     }
-    // Give the host credentials as `username` and `password`, which Docker reads as well as the form that
-    // `docker login` writes.
+    // Give the host's registry credentials as `username` and `password`. Docker accepts this form as well as the one
+    // that `docker login` writes.
     let of_host = registry.reference("app:of-host");
     let auths = json!({ of_host.split('/').next().unwrap(): { "username": username, "password": password } });
     let config = json!({ "auths": auths }).to_string();

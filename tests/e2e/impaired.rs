@@ -135,7 +135,7 @@ async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
         daemon.spawn(&Place::Here).unwrap();
         daemon.ready().await.unwrap();
         let mut message = [0; 64];
-        // Discard the notifications sent during startup, because no liveness probe preceded them.
+        // Discard the systemd notifications sent during startup, because no liveness probe preceded them.
         while socket.try_recv(&mut message).is_ok() {}
         for _ in 0..3 {
             let length = tokio::time::timeout(SOON, socket.recv(&mut message)).await.unwrap().unwrap();

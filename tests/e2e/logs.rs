@@ -163,7 +163,7 @@ async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
     id
 }
 
-/// Checks that a task that floods its log keeps running, that the agent's memory stays bounded, and that the log
+/// Runs a task that floods its log. Checks that the task keeps running, the agent's memory stays bounded, and the log
 /// reports the dropped lines.
 async fn loses_lines(options: &[(&str, &str)]) {
     if !require_docker() {
@@ -207,8 +207,8 @@ async fn blocking_mode_pauses_the_container_and_loses_no_lines() {
         return;
     }
     let builder = Fleet::builder().controllers(1).agents(1);
-    // The spool must hold everything that the container writes on a busy machine between being resumed and exiting,
-    // because it is not paused again in that time.
+    // Once the container is resumed, it is not paused again before it exits. The agent's log spool must hold everything
+    // that it writes in that time, even on a busy machine.
     let mut fleet = builder.agent_flag("--log-spool-mib=128").start().await;
     fleet.allow("pausing a container in blocking mode");
     let driver = ecs::LogDriver::Awslogs;

@@ -114,7 +114,7 @@ async fn policies_apply_to_cached_images(fleet: &Fleet, laptop: &Laptop) {
     run(fleet, &image, role).await.unwrap();
     let reason = run(fleet, &image, None).await.unwrap_err();
     assert!(reason.contains("pull access denied") && reason.contains("ecsInstanceRole"), "{reason}");
-    // Docker itself rejects a full ID as the name of an image to pull, so no registry is contacted.
+    // Docker itself refuses to pull an image whose name is a full image ID, so no registry is contacted.
     let id = fleet.engine(0).docker(&["inspect", "-f", "{{.Id}}", &image]).unwrap();
     let reason = run(fleet, id.trim().trim_start_matches("sha256:"), None).await.unwrap_err();
     assert!(reason.starts_with("CannotPullContainerError"), "{reason}");

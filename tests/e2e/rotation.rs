@@ -134,7 +134,7 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
     let session: Vec<&str> = session.split_whitespace().collect();
     let (old, backup) = (identity(&fleet), fleet.scratch("backup").display().to_string());
     fleet.berth(&["backup", "save", &backup]).await.unwrap();
-    // A key rotation cannot finish until the data key of this S3 object is re-sealed with the new key.
+    // A key rotation cannot finish until the data key of this S3 object is re-encrypted with the new key.
     let (user, file) = ([&*key.access_key_id, &*key.secret_access_key], fleet.scratch("object"));
     std::fs::write(&file, "four").unwrap();
     aws(&clients, &fleet, &user, "s3 mb s3://files").unwrap();
@@ -184,7 +184,7 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
     .await;
     assert_locked_out(&fleet, &old).await;
 
-    // Remove the retired sealing keys, so that only values that were re-sealed with the new key can be read.
+    // Remove the retired encryption keys, so that only values that were re-encrypted with the new key can be read.
     let forget = |mut identity: ClusterIdentity| {
         identity.history.retired_sealing_keys.clear();
         Ok::<_, ()>(identity)

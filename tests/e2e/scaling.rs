@@ -159,7 +159,8 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     let said = fleet.berth(&flags("4")).await.expect("auto scaling is configured");
     assert!(said.contains("2 to 4") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
     let desired = async || anyhow::Ok(fleet.api().service("shop").await?.desired_count());
-    // The two tasks only get past their startup period during this wait. At low load the service must not scale out.
+    // The two tasks are still in their startup period when this wait begins, and leave it during the wait. At low load
+    // the service must not scale out.
     throughout("two are enough", Duration::from_secs(40), async || {
         ensure!(desired().await? == 2, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
@@ -248,8 +249,8 @@ async fn a_service_scales_out_under_load_and_keeps_its_count_after_failover() {
     let leader = fleet.leader().await;
     fleet.kill(Member::Controller(leader));
     until("another leads", SOON, async || fleet.find_leader().await.map(drop)).await;
-    // The new leader has not seen the load peak. After the maximum is raised it could scale either in or out, and it
-    // must do neither.
+    // The new leader has not seen the load peak. Once the maximum task count is raised, it could scale the service in
+    // or out. It must leave the count unchanged.
     until("the maximum is raised", SOON, async || fleet.berth(&flags("6")).await).await;
     throughout("it stays as it is", Duration::from_secs(15), async || {
         let now = fleet.api().service("shop").await?.desired_count();

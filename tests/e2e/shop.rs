@@ -101,8 +101,8 @@ impl Shop {
             std::thread::park_timeout(Duration::from_millis(50));
             ask(proxy, "/", &mut connection)
         });
-        // Only version 1 starts slowly. Version 2 is started many times, so a slow start would make the test minutes
-        // longer.
+        // Only version 1 of the shop starts slowly. Version 2 is started many times, so a slow start would make the
+        // test minutes longer.
         self.apply(&[("VERSION", "2"), ("START_SECONDS", "1")]).await?;
         self.serves(&["2"])?;
         self.berth("service update shop-web -t shop-web:1 --strategy canary=30%/10m").await?;

@@ -12,10 +12,10 @@ use berth_tests::harness::wait::until;
 use super::SOON;
 
 const TASKS: usize = 200;
-/// The number of tasks started together. The host has to stop each wave while it starts the next.
+/// The number of tasks that are started together, as one wave. The host has to stop each wave while it starts the next.
 const WAVE: usize = 40;
 const RUN_MAX: usize = 10;
-/// The timeout for starting or stopping a wave of containers while other tests load the machine.
+/// The timeout for starting or stopping a batch (wave) of containers while other tests load the machine.
 const IN_THE_END: Duration = Duration::from_secs(300);
 
 /// Returns the task definition of a web server with a task-scoped volume, a secret file and a dynamic host port.
@@ -138,7 +138,7 @@ async fn two_hundred_tasks_leave_nothing_behind_despite_an_agent_kill() {
     for wave in 0..TASKS / WAVE {
         let started = run(&fleet, WAVE).await;
         if wave == 2 {
-            // Kill the agent while it is starting this wave and stopping the previous one.
+            // Kill the agent while it is starting this batch of tasks and stopping the previous batch.
             fleet.kill(Member::Agent(0));
             fleet.start(Member::Agent(0)).await;
         }

@@ -76,7 +76,8 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
-    // The CLI accepts a backup with a wrong tree digest. Only the host detects the mismatch, after unpacking it.
+    // The CLI accepts a backup whose digest of the file tree is wrong. Only the host detects the mismatch, after
+    // unpacking the backup.
     let mismatched = fleet.scratch("mismatched.tar").display().to_string();
     fs::write(&mismatched, with_wrong_tree_digest(&fs::read(&backup).unwrap())).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &mismatched, "--to", &ids[first]], "do not match").await;

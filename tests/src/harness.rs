@@ -1,8 +1,8 @@
 //! The harness of the end-to-end tests.
 //!
 //! A test starts a [`fleet::Fleet`], acts on it, and waits for the expected result with [`wait::until`]. When a test
-//! panics or is killed, everything it started is cleaned up: processes by the parent-death signal, hosts with their
-//! init process, and containers by the next run's sweep (see [`slot`]).
+//! panics or is killed, everything it started is cleaned up. Processes get the parent-death signal, hosts end with
+//! their init process, and the next run removes the containers (see [`slot`]).
 
 pub mod api;
 pub mod binary;

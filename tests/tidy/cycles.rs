@@ -20,9 +20,10 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     ("model", &["elbv2::view", "servicediscovery::view"]),
     // Starting a task attaches its volumes, and a volume operation stops tasks.
     ("model", &["ecs::apply", "volume::apply"]),
-    // Telemetry exports over the network, whose servers log errors and use TLS.
+    // Telemetry exports through the `net` module, whose servers log errors and use TLS.
     ("process", &["net", "shutdown", "telemetry", "tls"]),
-    // Shell completion needs the whole argument tree, and alarms print dimensions as `berth metric` reads them.
+    // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
+    // `berth metric` parses.
     ("ctl", &["args", "cmd", "view", "wait"]),
     // The routing table owns listeners, connection pools and health checks, which read the table.
     ("proxy", &["balancing", "control", "health", "http", "tls", "traffic", "transport", "virtual_ip"]),
@@ -72,7 +73,8 @@ fn layer(unit: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == name)
 }
 
-/// Returns the unit of the cycle check that a path belongs to. The path is relative to the crate root.
+/// Returns the unit (a module or model layer) that a path belongs to for the cycle check. The path is relative to the
+/// crate root.
 fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
     let is_nested = match (folder, path) {
         ("model", [_, second, ..]) => ["view", "plan", "validate", "apply"].contains(&second.as_str()),
@@ -100,8 +102,8 @@ fn imports(folder: &str, files: &[SourceFile]) -> Imports {
     imports
 }
 
-/// Returns the paths into its own crate that a file refers to, with their line numbers. Includes paths that start at a
-/// child module or an imported module.
+/// Returns the paths in a file that point into the file's own crate, with their line numbers. Includes paths that start
+/// at a child module or an imported module.
 fn own_paths(file: &SourceFile, module: &[String]) -> Vec<(Vec<String>, usize)> {
     let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut found: Vec<(Vec<String>, usize)> = Vec::new();
@@ -133,7 +135,7 @@ fn merge(imports: Imports, group: &[&str]) -> Imports {
     merged
 }
 
-/// Returns the shortest import cycle through each unit that is part of a cycle.
+/// Returns the shortest import cycle through each unit (a module or model layer) that is part of a cycle.
 fn cycles(imports: &Imports) -> Vec<String> {
     let mut cycles: Vec<_> = imports.keys().filter_map(|unit| shortest_cycle(imports, unit)).collect();
     cycles.sort_by_key(Vec::len);

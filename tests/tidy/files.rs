@@ -21,7 +21,7 @@ pub(crate) fn root() -> PathBuf {
     package.parent().expect("the crate's directory has a parent").to_owned()
 }
 
-/// Returns every text file that Git tracks or does not ignore.
+/// Returns every text file that Git tracks, and every untracked one that Git does not ignore.
 pub(crate) fn all() -> Vec<SourceFile> {
     let root = root();
     let mut git = Command::new("git");

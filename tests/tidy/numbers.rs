@@ -41,7 +41,8 @@ fn no_number_of_the_wire_is_used_twice() {
     assert_clean("the numbers of the schema", &objections);
 }
 
-/// Returns a violation for each locked number that was renamed, or was removed without being reserved.
+/// Returns a violation for each number in `proto.lock` whose field or enum value was renamed, or was removed without
+/// being reserved.
 fn changes(schema: &Schema, locked: &Numbers) -> Vec<String> {
     let change = |(key, name): (&(String, i32), &String)| {
         let (kind, number) = key;

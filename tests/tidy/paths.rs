@@ -80,8 +80,8 @@ fn text(tokens: &[Token], at: usize) -> &str {
     tokens.get(at).map_or("", |token| token.text.as_str())
 }
 
-/// Rewrites a path that starts with `self` or `super` to start at the crate root. Inline modules (mostly `mod tests`)
-/// do not count as a level: import boundaries lie between directories, so one level within a file makes no difference.
+/// Rewrites a path that starts with `self` or `super` to start at the crate root. Nesting in inline modules (mostly
+/// `mod tests`) is ignored: import boundaries lie between directories, so nesting within a file makes no difference.
 fn resolve(path: Vec<String>, file: &[String]) -> Vec<String> {
     let supers = path.iter().take_while(|word| *word == "super").count();
     if supers == 0 && path.first().is_none_or(|first| first != "self") {

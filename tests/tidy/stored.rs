@@ -10,14 +10,14 @@ use super::assert_clean;
 use super::files::{SourceFile, root, rust};
 use super::walls::module_path;
 
-/// The feature level of the newest recorded storage format. The lock file uses it for all older names too, and new
-/// names must have a higher level.
+/// The feature level of the newest recorded storage format. The lock file also gives this level to all names that are
+/// older than that format. New names must have a higher feature level.
 const RELEASED_LEVEL: u32 = 17;
 
 /// The name of a stored type or struct variant, and the name of one of its fields or variants.
 type Name = (String, String);
 
-/// Maps each stored name to whether data that lacks it can still be deserialised.
+/// Maps each stored field or variant name to a flag: whether data without that name can still be deserialised.
 type Names = BTreeMap<Name, bool>;
 
 #[test]
@@ -41,8 +41,8 @@ fn stored_names_are_locked_with_their_levels() {
     assert_clean("the names of stored types", &objections);
 }
 
-/// Returns the changes to stored names that would prevent old data from being read, or an old controller from applying
-/// the Raft log.
+/// Returns the incompatible changes to stored names. Such a change prevents reading old data, or prevents a controller
+/// of an older Berth version from applying the Raft log.
 fn changes(names: &Names, locked: &BTreeMap<Name, u32>, known: u32) -> Vec<String> {
     let gone = locked.keys().filter(|name| !names.contains_key(name));
     let mut objections: Vec<_> =

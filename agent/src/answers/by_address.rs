@@ -1,5 +1,5 @@
 //! Version 2 of the task metadata and stats API. Its paths do not identify the caller, so the task is found by the
-//! request's source IP address. As in ECS, tasks without a dedicated IP address can only use the later versions.
+//! request's source IP address. As in ECS, tasks without a dedicated IP address must use version 3 or 4.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Renders version 4 of the task metadata. Version 3 is served with the same document, of which its clients read a
-//! subset.
+//! Renders version 4 of the task metadata. Version 3 clients get the same document, and read only a subset of it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

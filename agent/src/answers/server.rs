@@ -36,7 +36,7 @@ pub(crate) struct Parts {
     pub(crate) engine: engine::Handle,
     /// Provides the details and stats of containers.
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// Provide credentials, tags and task protection.
+    /// The controller connection that provides credentials, tags and task protection.
     pub(crate) controllers: Arc<Controllers>,
     /// The container instance id.
     pub(crate) instance_id: String,
@@ -92,7 +92,7 @@ impl Server {
             serving.trigger();
             std::future::pending().await
         };
-        // Cancel-safe: `keep` never completes, and the network configuration that it maintains is cleaned up below.
+        // Cancel-safe: `keep` never completes. The network configuration that it maintains is cleaned up below.
         let served = tokio::select! {
             served = net::serve_as(Protocol::Http1, routes, listen, None, &serving) => served,
             () = keep => Ok(()),

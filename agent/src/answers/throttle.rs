@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 /// 40 requests per second, with a burst of 60. Source: ECS agent, `ECS_TASK_METADATA_RPS_LIMIT`.
 const RATE: Rate = Rate { a_second: 40.0, burst: 60.0 };
-/// The number of token buckets at which the full ones are evicted. That loses nothing, because a new bucket starts
-/// full.
+/// When there are this many token buckets, the full buckets are evicted. That loses nothing, because a new bucket
+/// starts full.
 const BUCKETS: usize = 4_096;
 
 /// A rate limiter with one token bucket per client.

@@ -1,7 +1,7 @@
 //! Removes the cgroup that enforces a task's task-level limits soon after the task ends.
 //!
-//! The cgroups that the runtime lists are compared with the active tasks, so it does not matter which agent process
-//! created them, or when.
+//! The runtime's list of cgroups is compared with the active tasks. A cgroup is therefore removed even if an earlier
+//! agent process created it.
 
 use std::convert::Infallible;
 use std::sync::Arc;

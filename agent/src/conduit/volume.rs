@@ -35,7 +35,7 @@ pub struct Volumes {
     runtime: Arc<dyn Runtime>,
     pauses: Arc<Pauses>,
     registry: Registry,
-    /// The volume sources that a request is currently using.
+    /// The volume sources (host paths or Docker volume names) that requests are currently using.
     busy: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -80,7 +80,7 @@ impl Volumes {
         ended
     }
 
-    /// Removes any staged copy that a failed import left for `source`, and marks the source as not busy.
+    /// Removes any partly imported copy that a failed import left for `source`, and marks the source as not busy.
     async fn release(&self, source: &Source) {
         if let Ok(Err(error)) = timeout(SWEEP_TIMEOUT, Box::pin(self.remove_staged(source))).await {
             tracing::info!(
@@ -92,7 +92,7 @@ impl Volumes {
         self.busy.lock().remove(source.as_str());
     }
 
-    /// Removes the volume that a failed import staged, unless it contains files that the import did not write.
+    /// Removes the volume that was created for a failed import, unless it contains files that the import did not write.
     async fn remove_staged(&self, source: &Source) -> Result<(), Broken> {
         let staged = self.registry.staged().await.map_err(failed)?;
         if !staged.iter().any(|volume| Source::from_message(volume).as_ref() == Some(source)) {

@@ -17,8 +17,8 @@ pub(super) fn order(containers: &[ecs::ContainerDefinition]) -> Vec<step::Contai
     let mut edges: Vec<_> = containers.iter().map(|container| declared(container, containers)).collect();
     if let Some((router, _)) = firelens::router(containers) {
         // Containers with routed logs start after the log router and stop before it, so that no output is lost. The
-        // exception is a container that the router depends on, even indirectly: its logs are only routed once the
-        // router has started.
+        // router's own direct and indirect dependencies are exempt. Their logs are only routed once the router has
+        // started.
         let before = reached(&edges, router);
         let routed = containers.iter().map(|container| firelens::routed(container).is_some());
         for (at, _) in routed.enumerate().filter(|(at, is_routed)| *is_routed && !before.contains(at)) {

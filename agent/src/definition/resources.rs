@@ -5,8 +5,8 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::Definition;
 
-/// Returns the resources of the containers for whose index `is_live` returns true. Task-level resources are held while
-/// any container is live. The controllers count resources the same way.
+/// Returns the resources that a task's live containers hold. `is_live` takes a container's index. Task-level resources
+/// are held while any container is live. The controllers count resources the same way.
 pub(super) fn requirements(definition: &Definition, is_live: impl Fn(usize) -> bool) -> Requirements {
     let mut sum = Requirements::default();
     let mut is_any = false;

@@ -85,8 +85,8 @@ fn is_ours(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(is_id)
 }
 
-/// Listens on the previous run's port `known`, so that running containers still reach the endpoint. Falls back to
-/// [`PORT`], and then to any free port if another agent on this host has that.
+/// Listens on `known`, the port of the agent's previous run, so that running containers still reach the endpoint. Falls
+/// back to [`PORT`]. If another agent on this host uses [`PORT`], falls back to any free port.
 pub(super) fn listen(known: Option<u16>) -> io::Result<(TcpListen, u16)> {
     let candidates = known.into_iter().filter(|port| *port != STANDARD_PORT).chain([PORT]);
     for port in candidates {

@@ -42,7 +42,7 @@ pub(super) async fn remove(port: u16) {
     }
 }
 
-/// Removes the firewall rules that agents which have exited left behind.
+/// Removes the firewall rules left behind by agents that have exited.
 pub(super) async fn remove_left() {
     let rules = run("iptables", &["-w", "5", "-S", "INPUT"], "").await.unwrap_or_default();
     for rule in rules.lines().filter(|rule| rule.contains(MARK)) {

@@ -9,8 +9,8 @@ use prost::Message as _;
 
 use crate::task_files::TaskFiles;
 
-/// The name of the credentials file. It cannot collide with a task's other files, which start with a container name and
-/// so never with a dot.
+/// The name of the credentials file. It cannot collide with a task's other files: their names start with a container
+/// name, and so never with a dot.
 const FILE: &str = ".credentials";
 
 pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) {

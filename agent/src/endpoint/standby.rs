@@ -23,7 +23,8 @@ use super::{FILE, credentials, recall};
 use crate::detour::Detour;
 use crate::task_files::TaskFiles;
 
-/// The diversion to the standby server, which listens on the endpoint's reserved port at another address of this host.
+/// Diverts connections to the standby credentials server. That server listens on the endpoint's reserved port, at
+/// another address of this host.
 const DETOUR: Detour = Detour { table: "berth-standby", port: PORT };
 /// The interval between checks that the agent is listening.
 const POLL: Duration = Duration::from_millis(500);
@@ -36,8 +37,8 @@ pub(crate) async fn switch(is_on: bool) -> bool {
     DETOUR.set(if is_on { &[(ADDRESS, STANDARD_PORT)] } else { &[] }).await
 }
 
-/// Runs the standby server for the agent whose endpoint is recorded in `folder`, if that agent serves the standard
-/// port. Never returns.
+/// Runs the standby credentials server for the agent whose endpoint settings are stored in `folder`. Does nothing
+/// unless that agent serves the standard port, 80. Never returns.
 pub(crate) async fn run(folder: &Path) -> Infallible {
     if let Some(known) = recall(&folder.join(FILE)).filter(|known| known.port == PORT)
         && let Some(files) = TaskFiles::open(&known.instance_id)

@@ -80,8 +80,9 @@ impl Loop {
         Arc::new(taken)
     }
 
-    /// Returns the id of an orphan task that must exit before `task`, which has volumes or needs a lease, may start.
-    /// The controllers normally enforce this too, but not after they were restored from a backup that lacks the orphan.
+    /// Returns the id of an orphan (a task that is not in the manifest) that must exit before `task` may start. This
+    /// applies if `task` has volumes or needs a lease. The controllers normally enforce this order too, but cannot if
+    /// they were restored from a backup that lacks the orphan.
     fn predecessor(&self, task: &Task) -> Option<&str> {
         let new = task.desired();
         if new.volumes.is_empty() && !new.is_fenced {

@@ -1,4 +1,5 @@
-//! Rebuilds the agent's tasks at startup, from the ledger and the containers that have this instance's label.
+//! Rebuilds the agent's tasks at startup, from its on-disk task ledger and the containers that have this instance's
+//! label.
 //!
 //! Nothing is started or stopped here. A task on the manifest resumes from the current state of its containers. Running
 //! containers whose task is not on the manifest become orphans. Stopped containers of unknown tasks are left for

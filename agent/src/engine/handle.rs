@@ -47,7 +47,7 @@ pub struct Known {
     pub is_finished: bool,
 }
 
-/// The tasks that have not finished and the images that they need, which cleanup must not remove.
+/// The unfinished tasks and the images that they need. Cleanup must not remove any of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Active {
     /// The ids of the unfinished tasks.
@@ -103,12 +103,13 @@ impl Known {
 // === impl Handle ===
 
 impl Handle {
-    /// Makes the engine reconcile its tasks with `set`, a manifest that is already stored in the ledger.
+    /// Makes the engine reconcile its tasks with `set`, a manifest that is already stored in the agent's on-disk
+    /// ledger.
     pub async fn follow(&self, set: Arc<Set>) {
         self.send(Message::Follow(set)).await;
     }
 
-    /// Stops the orphan tasks whose stop a controller has confirmed.
+    /// Stops orphan tasks (those not in the manifest) after a controller has confirmed that they should stop.
     pub async fn confirm(&self, confirmation: wire::StopConfirmation) {
         self.send(Message::Confirm(confirmation)).await;
     }

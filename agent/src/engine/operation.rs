@@ -1,5 +1,5 @@
-//! The task engine's asynchronous operations: container runtime calls and ledger writes. Each is a future that resolves
-//! to an [`Answer`].
+//! The task engine's asynchronous operations: container runtime calls, and writes to the agent's on-disk task ledger.
+//! Each is a future that resolves to an [`Answer`].
 //!
 //! Calls to an unavailable runtime are retried with backoff until the operation times out, so a Docker restart during a
 //! launch only delays the launch.
@@ -64,9 +64,9 @@ pub(super) enum Answer {
         at: usize,
         bindings: Vec<ecs::NetworkBinding>,
     },
-    /// The task with this id listens on all its service ports, or the wait for that timed out.
+    /// The task with this id now listens on all its service ports, or the engine has given up waiting for it.
     Listening(String),
-    /// The container was removed again, because the host ports allocated for it were already in use.
+    /// The container was created and then removed, because the host ports allocated for it were already in use.
     PortsLost {
         id: String,
         at: usize,
@@ -104,8 +104,8 @@ pub(super) struct Created {
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The containers that the runtime listed, and the ids of those that the engine considered running when it requested
-/// the list.
+/// The runtime's list of containers. Also holds the ids of the containers that the engine believed to be running when
+/// it requested the list.
 pub(super) struct Listing {
     pub(super) believed: Vec<String>,
     pub(super) listed: Vec<Listed>,
@@ -137,7 +137,7 @@ pub(super) struct Operator {
     stops: Arc<Semaphore>,
 }
 
-/// Returns an operation that writes task reports to the ledger.
+/// Returns an operation that writes task reports to the agent's on-disk ledger.
 pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -> BoxFuture<'static, Answer> {
     async move {
         let result = ledger.record(reports.clone()).await;
@@ -146,7 +146,7 @@ pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -
     .boxed()
 }
 
-/// Returns an operation that removes a task from the ledger.
+/// Returns an operation that removes a task from the agent's on-disk ledger.
 pub(super) fn forget(ledger: Arc<Ledger>, id: String) -> BoxFuture<'static, Answer> {
     async move { Answer::Forgotten(ledger.forget(vec![id]).await) }.boxed()
 }
@@ -285,8 +285,8 @@ impl Operator {
                 subject.start(task.desired().clone(), runtime_id, ports, log, permit).boxed()
             }
             Action::Stop => {
-                // An orphan's definition may be a placeholder, so use the stop timeout that is set on its container
-                // instead.
+                // A task that is not in the manifest may have only a placeholder definition, so use the stop timeout
+                // that is set on its container instead.
                 let is_known = definition.stop_timeout.is_some() || task.standing() == Standing::Wanted;
                 let timeout = is_known.then(|| hooks::stop_timeout(definition, self.stop_timeout));
                 self.clone().stop(container.runtime_id.clone()?, timeout).boxed()
@@ -322,7 +322,8 @@ impl Operator {
         .boxed()
     }
 
-    /// Returns whether the sandbox of the container with these labels exceeded its task's memory limit.
+    /// Returns whether a container's gVisor sandbox exceeded the task's memory limit. The container is identified by
+    /// its labels.
     async fn ran_out_of_memory(&self, labels: &BTreeMap<String, String>) -> bool {
         let Some(sandbox) = labels.get(label::TASK).and_then(|task| self.pauses.sandbox(task)) else {
             return false;
@@ -451,7 +452,7 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
     }
 }
 
-/// The timeout of a type of operation, and the words that its ECS error messages use.
+/// The timeout for one type of operation, and the wording of its ECS error messages.
 struct Kind {
     error_name: &'static str,
     status: &'static str,

@@ -49,7 +49,7 @@ pub struct Parts {
     pub runtime: Arc<dyn Runtime>,
     /// The agent's durable record of its manifest and task reports.
     pub ledger: Arc<Ledger>,
-    /// The task reports that the previous run stored in the ledger.
+    /// The task reports that the agent's previous run stored in its on-disk ledger.
     pub reports: Vec<wire::TaskReport>,
     /// Pulls images.
     pub images: Arc<Images>,
@@ -61,7 +61,7 @@ pub struct Parts {
     pub pauses: Arc<Pauses>,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
-    /// The host's lease from the controllers, without which fenced tasks must not run.
+    /// The host's lease from the controllers. Tasks of `atMostOne` services must not run without it.
     pub lease: Arc<Lease>,
     /// The network that gives `awsvpc` tasks their IP addresses, if this host supports it.
     pub network: Option<Arc<Network>>,

@@ -30,7 +30,7 @@ impl Loop {
     }
 
     /// Releases the pause container of a finished task, if it has one. An unknown task counts as finished, because a
-    /// task can get its IP address after it was forgotten.
+    /// task's IP address can be assigned after the engine has dropped its record of the task.
     pub(super) fn leave_namespaces(&mut self, id: &str) {
         if self.tasks.get(id).is_some_and(|task| !task.is_finished()) {
             return;
@@ -60,7 +60,7 @@ impl Loop {
         }
     }
 
-    /// Stops a task if a resync found that its pause container is missing or not running.
+    /// Stops a task if the comparison with the container runtime found its pause container missing or not running.
     pub(super) fn compare_pause(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
         if found.is_none_or(|found| found.status != Status::Running) {
             self.lose_pause(runtime_id);

@@ -1,7 +1,8 @@
-//! Reconciles tasks on which this host and the controllers disagree, for example after an older backup was restored.
+//! Reconciles tasks on which this host and the controllers disagree, for example after the controllers were restored
+//! from a backup.
 //!
-//! A task runs only once. If the manifest lists a task that has already ended and was removed from the ledger, the task
-//! is reported as stopped and is not started again.
+//! A task runs only once. The manifest may list a task that has already ended and was removed from the agent's on-disk
+//! ledger. Such a task is reported as stopped and is not started again.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::task::{Standing, Task};
 // === impl Loop ===
 
 impl Loop {
-    /// Reports the tasks in `versions` again, with higher report versions than the controllers have.
+    /// Reports the tasks in `versions` again. Each new report gets a version above the one that the controllers hold.
     pub(super) fn supersede(&mut self, mut versions: BTreeMap<String, u64>) {
         versions.retain(|id, version| {
             let Some(task) = self.tasks.get_mut(id) else { return true };
@@ -22,7 +23,7 @@ impl Loop {
         self.stale_reports = versions;
     }
 
-    /// Marks a newly added task as stopped if this host has already run it and then forgotten it.
+    /// Marks a newly added task as stopped if it already ran on this host and the agent has since deleted its record.
     pub(super) fn end_if_forgotten(&mut self, id: &str) {
         if let Some(version) = self.stale_reports.remove(id) {
             tracing::info!(task = id, "the manifest lists a task that has already stopped on this host");
@@ -30,15 +31,15 @@ impl Loop {
         }
     }
 
-    /// Asks the controller to confirm that the orphan tasks should stop. They keep running until it confirms that for
-    /// the current manifest generation.
+    /// Asks the controller to confirm that the orphan tasks (those not in the manifest) should stop. They keep running
+    /// until a confirmation arrives for the current manifest generation.
     pub(super) fn offer_candidates(&mut self) {
         let orphans = self
             .tasks
             .values()
             .filter(|task| task.standing() == Standing::Orphan && !task.is_finished() && !task.is_stopping());
-        // Do not offer to keep orphaned service tasks while another task waits for resources, because it may need
-        // theirs.
+        // Do not offer to keep orphaned service tasks while another task is waiting for resources. The waiting task may
+        // need the resources that they hold.
         let services =
             orphans.clone().filter(|_| self.waiting.is_empty()).filter_map(stateless_service).collect();
         let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();

@@ -13,7 +13,8 @@ use super::{Loop, adoption};
 use crate::runtime::{self, Status, label};
 use crate::task::{Standing, Task};
 
-/// Tracks whether a resync is in progress, and whether another must follow it.
+/// Tracks whether a resync (a comparison with the container runtime) is in progress, and whether another must follow
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct State {
     is_under_way: bool,

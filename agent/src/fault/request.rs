@@ -69,7 +69,7 @@ pub(crate) enum Traffic {
     Egress,
 }
 
-/// An IP address or CIDR block that a fault applies to. ECS calls it a source in either direction.
+/// An IP address or CIDR block that a fault applies to. ECS calls it a "source" for both incoming and outgoing packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     address: IpAddr,
@@ -246,7 +246,7 @@ impl Fault {
 // === impl Source ===
 
 impl Source {
-    /// Returns a source that matches exactly one address.
+    /// Returns a `Source` that matches exactly one IP address.
     pub(super) fn of(address: IpAddr) -> Self {
         Self { address, prefix: longest(address) }
     }

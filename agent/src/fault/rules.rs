@@ -41,7 +41,8 @@ pub(super) struct Observed {
     pub(super) queues: BTreeMap<String, bool>,
 }
 
-/// The table and interfaces on which a fault is installed, and the controllers that it must not affect.
+/// Where a fault is installed: its nftables table and interfaces. Also lists the controllers that the fault must not
+/// affect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Site {
     /// The nftables table of the task that requested the fault.
@@ -111,7 +112,8 @@ pub(super) fn trial() -> Vec<Step> {
 pub(super) fn end(subject: Subject, observed: &Observed) -> Vec<Step> {
     match subject {
         Subject::Port(_) => end_chains(&[chain(subject)], observed),
-        // Only one of latency and packet loss runs at a time. Leave the other type running.
+        // A latency fault and a packet loss fault never run together. If the running fault is not of the type to stop,
+        // leave it running.
         Subject::Latency if observed.runs(Subject::PacketLoss) => Vec::new(),
         Subject::PacketLoss if observed.runs(Subject::Latency) => Vec::new(),
         Subject::Latency | Subject::PacketLoss => end_impairments(observed),

@@ -23,12 +23,12 @@ use crate::runtime::{self, Runtime, Status, label};
 /// The agent's first argument when it runs as the guard.
 pub const COMMAND: &str = "lease-guard";
 const PERIOD: Duration = Duration::from_secs(1);
-/// The timeout for listing containers in Docker. Together with `PERIOD`, it is well within the controllers' safety
-/// margin after a lease expires.
+/// The timeout for listing containers in Docker. This timeout plus `PERIOD` is well below the safety margin that the
+/// controllers wait after a lease expires.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The running containers that need the lease, by runtime id, each with a pidfd of its main process if that is on this
-/// machine.
+/// The running containers that need the host's lease, by runtime id. Each has a pidfd of its main process, if that
+/// process runs on this machine.
 type Fenced = BTreeMap<String, Option<OwnedFd>>;
 
 /// Runs the guard process until no container that needs the lease is running or can still start.
@@ -86,8 +86,8 @@ async fn list(runtime: &dyn Runtime, fenced: &mut Fenced) -> Result<(), runtime:
 
 async fn stop(runtime: &dyn Runtime, fenced: &Fenced) {
     let stops = fenced.keys().map(|id| runtime.stop(id, Some(STOP_TIMEOUT)));
-    // Whether or not Docker stops the containers, their processes are killed next. The kill fails harmlessly for those
-    // that have exited.
+    // Ignore the result, because the containers' processes are killed next in any case. Killing a process that has
+    // already exited fails harmlessly.
     let _ = timeout(STOP_TIMEOUT + PERIOD, join_all(stops)).await;
     for process in fenced.values().flatten() {
         let _ = pidfd_send_signal(process, Signal::KILL);

@@ -25,7 +25,7 @@ const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";
 
-/// A ledger store in a directory on disk.
+/// Stores the agent's task ledger in a directory on disk.
 #[derive(Clone)]
 pub struct Disk {
     inner: Arc<Inner>,
@@ -40,8 +40,8 @@ struct Inner {
     images: sled::Tree,
     logs: sled::Tree,
     sync: Mutex<Sync>,
-    /// The number of changes written so far. A change compares it with `synced` to see whether another thread's sync
-    /// has already covered it.
+    /// The number of changes written so far. A writer compares this count with `synced` to see whether another thread's
+    /// sync has already covered its change.
     written: std::sync::atomic::AtomicU64,
 }
 
@@ -73,8 +73,8 @@ fn open_when_left(dir: &Path) -> sled::Result<sled::Db> {
 // === impl Disk ===
 
 impl Disk {
-    /// Opens the ledger in `dir` for exclusive use. Waits a few seconds for its lock, because an agent that was just
-    /// killed may not have released it yet.
+    /// Opens the agent's task ledger in `dir` for exclusive use. Waits a few seconds for the lock, because an agent
+    /// that was just killed may not have released it yet.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let open = || -> Result<Inner, Cause> {
             std::fs::create_dir_all(dir)?;

@@ -1,7 +1,7 @@
-//! Ledger stores without a disk, which let one process run thousands of simulated agents cheaply.
+//! Diskless stores for the agent's task ledger, which let one process run thousands of simulated agents cheaply.
 //!
-//! [`Forgetful`] stores nothing: records are only useful if they and their containers outlive the process, and
-//! simulated containers do not. [`Shared`] holds everything in memory, for tests that restart an agent.
+//! [`Forgetful`] stores nothing. Records are only useful if their containers outlive the process, and simulated
+//! containers do not. [`Shared`] holds everything in memory, for tests that restart an agent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use parking_lot::Mutex;
 
 use super::{Error, LogProgress, PulledImage, Store, Stored};
 
-/// A ledger store that discards every write.
+/// A store for the agent's task ledger that discards every write.
 #[derive(Debug, Default)]
 pub struct Forgetful;
 
-/// An in-memory ledger store. Clones share the records, which last until the last clone is dropped.
+/// An in-memory store for the agent's task ledger. Clones share the records, which last until the last clone is
+/// dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Shared {
     records: Arc<Mutex<Records>>,

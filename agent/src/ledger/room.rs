@@ -1,9 +1,9 @@
-//! Reserves disk space for the ledger, on a disk that other processes may fill.
+//! Reserves disk space for the agent's task ledger, on a disk that other processes may fill.
 //!
 //! After hitting a full disk the database accepts no more writes, and an agent that cannot write its ledger must not
 //! act. A reserve file therefore occupies some space, and is deleted when the disk is full. That space lets the agent
-//! report on running tasks until they stop, while new tasks are rejected. If it is used up too, writes block until
-//! space is freed.
+//! report on running tasks until they stop, while new tasks are rejected. If that space is used up too, writes block
+//! until more is freed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -24,7 +24,7 @@ const HELD_PART: u64 = 4;
 const POLL: Duration = Duration::from_millis(200);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The disk space that is reserved for the ledger.
+/// The disk space that is reserved for the agent's task ledger.
 pub(super) struct Room {
     dir: PathBuf,
     held: Mutex<Held>,

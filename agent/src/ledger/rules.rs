@@ -1,8 +1,8 @@
 //! The rules for which manifests an agent accepts, as pure functions.
 //!
-//! A manifest that is older than the ledger's is rejected. So is one with the same generation but different content,
-//! because one of the two controllers is wrong and the agent cannot know which. A delta that does not start at the
-//! ledger's generation is reported as a gap.
+//! A manifest is rejected if it is older than the stored manifest. It is also rejected if it has the same generation
+//! but different content: one of the two controllers is wrong, and the agent cannot know which. A delta that does not
+//! start at the stored generation is reported as a gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::manifest::{DesiredTask, Set};
 /// The decision on a manifest or manifest delta.
 #[derive(Debug, PartialEq)]
 pub enum Judgement {
-    /// The manifest is newer, and must be stored and applied.
+    /// The manifest is newer than the stored manifest, and must be stored and applied.
     Accepted {
         /// The new set of desired tasks.
         set: Set,
@@ -25,11 +25,11 @@ pub enum Judgement {
         /// The ids of the tasks that the store must remove.
         removed: Vec<String>,
     },
-    /// The manifest is identical to the one in the ledger.
+    /// The manifest is identical to the stored manifest.
     Known,
     /// The manifest is rejected, for the given reason.
     Refused(String),
-    /// The delta does not start at the ledger's generation, so a full manifest is needed.
+    /// The delta does not start at the generation of the stored manifest, so a full manifest is needed.
     Gap(String),
 }
 

@@ -1,4 +1,4 @@
-//! Tests which manifests the ledger accepts and rejects, and that its records survive a crash.
+//! Tests which manifests the agent's task ledger accepts and rejects, and that its records survive a crash.
 
 use std::collections::BTreeSet;
 
@@ -103,7 +103,7 @@ async fn all_records_survive_reopening_the_store() {
     assert_eq!(verdict(&ledger.accept(manifest(9, &[])).await.unwrap()), (Refused, false));
 }
 
-/// Simulates a killed process by copying the ledger's directory while it is still open.
+/// Simulates a killed process by copying the task ledger's directory while the database is still open.
 #[tokio::test]
 async fn an_accepted_manifest_survives_a_killed_process() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -54,7 +54,8 @@ impl Sink for Archive {
         }
     }
 
-    /// Only updates the metric. The buffer adds a notice about dropped events to the log itself.
+    /// Counts dropped events in the metric and does nothing else, because the buffer already adds a notice about them
+    /// to the log.
     fn lost(&self, _options: &Options, events: u64) {
         self.metrics.log_events_dropped(events);
     }

@@ -48,11 +48,12 @@ struct State {
     hurries_until: Option<Instant>,
 }
 
-/// How often a waiting reader checks whether it can keep waiting. A container's output during this interval must fit
-/// into the free space of the runtime's log files.
+/// How often a log reader that waits for buffer space checks whether it can keep waiting. A container's output during
+/// this interval must fit into the free space of the runtime's log files.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// A reader waits only while the runtime's free log space is at least its log capacity divided by this number.
+/// A log reader waits for buffer space only while at least 1/N of the runtime's log capacity is free, where N is this
+/// number.
 const FREE_ONE_IN: u64 = 4;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;

@@ -65,7 +65,7 @@ fn pause(status: &Status) -> Option<Duration> {
         | Code::Unavailable
         | Code::DataLoss => true,
         Code::ResourceExhausted => asked.is_some(),
-        // Only transport errors have a source. They do not come from the collector, so they are retried.
+        // An error with a `source` is a transport error. It is not a response from the collector, so retry the export.
         _ => status.source().is_some(),
     };
     is_passing.then(|| asked.unwrap_or_default().min(limits::COLLECTOR_PAUSE))

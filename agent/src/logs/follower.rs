@@ -13,7 +13,7 @@ use super::pipeline::Pipeline;
 use crate::limits::LOG_LINE_PATIENCE;
 use crate::runtime::{Backlog, Error, Status};
 
-/// How far a restarted reader rewinds. The runtime writes standard output and standard error from two threads with
+/// How far a restarted log reader rewinds. The runtime writes standard output and standard error from two threads with
 /// separate timestamps, so lines can be slightly out of order.
 const OVERLAP_NS: i64 = 1_000_000_000;
 
@@ -56,7 +56,8 @@ impl Follower {
             tokio::select! {
                 // Not cancel-safe, but never cancelled, because the other branch never completes.
                 _ = async { tokio::join!(self.read(&buffer, &backlog), self.send(&buffer)) } => {}
-                // Not cancel-safe, but the code that stops a container waits for any pause or resume call in progress.
+                // Not cancel-safe, but that is harmless: stopping a container waits for any pause or resume call in
+                // progress.
                 () = regulated => {}
             }
             self.pipeline.progress.done(&self.runtime_id);

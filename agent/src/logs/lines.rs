@@ -1,5 +1,5 @@
-//! Converts the runtime's log records to events. Joins the fragments of a line and the lines of a multi-line event, and
-//! gives each event a position that is the same every time it is read.
+//! Converts the runtime's log records to events. Joins the fragments of a line, and the lines of a multi-line event.
+//! Gives each event a position that stays the same if the log is read again.
 
 use berth_model::core::arn::fnv128;
 use berth_proto::agent::v1 as wire;
@@ -16,7 +16,7 @@ const SOURCE_BIT: u32 = 32;
 #[derive(Debug)]
 struct Open {
     at_ns: i64,
-    /// Distinguishes lines that have the same timestamp.
+    /// An index that distinguishes log lines with the same timestamp.
     index: u64,
     is_stderr: bool,
     /// The number of events that were already split off this line.
@@ -161,8 +161,8 @@ impl Lines {
         }
     }
 
-    /// Computes an event's `origin`. It is the same every time the event is read, and increases in write order among
-    /// events with the same timestamp and output stream.
+    /// Computes an event's `origin`, which is part of its position in the log. The value is the same every time the
+    /// event is read. Among events with the same timestamp and output stream, it increases in write order.
     fn origin(&self, event: &Open, part: u64) -> u64 {
         let whose = fnv128(self.runtime_id.as_bytes()) & 0xffff_ffff;
         let whose = u64::try_from(whose).unwrap_or_default();

@@ -15,10 +15,12 @@ use crate::runtime::size::bytes;
 pub enum Mode {
     /// The oldest events are dropped, and a notice in the log gives their number.
     NonBlocking,
-    /// The reader waits, and the container is paused once the runtime's log files are full enough.
+    /// The log reader waits for buffer space. The container is paused if too much unread data builds up in the
+    /// runtime's log files.
     Blocking,
-    /// The reader waits while the runtime can retain the unread data. Before the runtime would discard it, the oldest
-    /// events are dropped as in `NonBlocking`. Task definitions cannot select this mode.
+    /// The log reader waits for buffer space as long as the runtime can retain the unread data. When the runtime is
+    /// about to discard data, the oldest events are dropped as in `NonBlocking`. Task definitions cannot select this
+    /// mode.
     Spooled,
 }
 
@@ -103,7 +105,7 @@ impl Writer {
     }
 }
 
-/// The minimum buffer size. A smaller buffer cannot hold one long event.
+/// The minimum size of a log buffer. Below this size, the buffer could not hold one long event.
 const LEAST_BUFFER: usize = 1 << 20;
 
 /// Returns a container's log configuration if it uses the `awslogs` driver.

@@ -153,8 +153,8 @@ impl Pipeline {
         self.followed.lock().get(runtime_id).and_then(|known| known.valve.clone())
     }
 
-    /// Stops following a container unless it was restarted since its start count was `starts`. Returns whether
-    /// following stopped.
+    /// Stops following a container's log, unless the container was restarted in the meantime (its start count differs
+    /// from `starts`). Returns whether following stopped.
     pub(super) fn leave(&self, runtime_id: &str, starts: u64) -> bool {
         let mut followed = self.followed.lock();
         let is_over = followed.get(runtime_id).is_none_or(|now| now.starts == starts);

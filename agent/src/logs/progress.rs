@@ -1,5 +1,5 @@
-//! Tracks how far each container's log has been sent. Positions are held in memory and written to the ledger
-//! periodically.
+//! Tracks how far each container's log has been sent. Positions are held in memory and periodically written to the
+//! agent's on-disk ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ledger::{self, Ledger, LogDestination, LogProgress};
 
-/// Interval between writes of log positions to the ledger. After a crash, the agent resends the events of at most this
-/// interval.
+/// Interval between writes of log positions to disk. After a crash, the agent resends at most one interval's worth of
+/// events.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The position up to which each container's log has been sent to one destination.
@@ -24,9 +24,9 @@ pub(super) struct Progress {
 #[derive(Default)]
 struct State {
     by_id: BTreeMap<String, LogProgress>,
-    /// The ids of containers whose position has not been written to the ledger yet.
+    /// The ids of containers whose log position has not been written to disk yet.
     changed: BTreeSet<String>,
-    /// Entries that still have to be deleted from the ledger.
+    /// Log positions that still have to be deleted from the agent's on-disk ledger.
     gone: Vec<LogProgress>,
 }
 
@@ -44,7 +44,7 @@ impl Progress {
         Arc::new(Self { ledger, destination, state: Mutex::new(State { by_id, ..State::default() }) })
     }
 
-    /// Writes changed positions to the ledger periodically, and once more at shutdown.
+    /// Writes changed log positions to the agent's on-disk ledger periodically, and once more at shutdown.
     pub(super) async fn keep(self: Arc<Self>, token: CancellationToken) -> Result<(), ledger::Error> {
         while token.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
             self.write().await?;

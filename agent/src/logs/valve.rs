@@ -13,8 +13,8 @@ use tokio::sync::Mutex;
 use crate::metrics::Metrics;
 use crate::runtime::{Backlog, Error, Runtime, Unread};
 
-/// Interval between checks of the log backlog. A container's output during this interval must fit into the space that
-/// is left at the pause threshold.
+/// Interval between checks of the log backlog. When the backlog reaches the pause threshold, the runtime's log files
+/// must still have room for one interval of container output.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// A container is paused when its unread log exceeds the runtime's log capacity divided by this number.
@@ -47,7 +47,7 @@ enum Position {
     Shut,
 }
 
-/// Returns the position that the valve should move to, or `None` if no change is needed.
+/// Returns the state, paused or running, that the container should change to, or `None` if no change is needed.
 fn decide(position: Position, unread: Option<Unread>) -> Option<Position> {
     // Treat an unknown backlog as empty. Otherwise a paused container would never be resumed.
     let Unread { bytes, most_bytes } = unread.unwrap_or_default();

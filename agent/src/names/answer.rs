@@ -21,7 +21,7 @@ const MOST_BYTES: u16 = 1_232;
 /// The size of an OPT record without options. Source: RFC 6891, section 6.1.2.
 const OPT_BYTES: usize = 11;
 
-/// The zone settings for a name that belongs to no zone and is treated as its own zone.
+/// The default zone settings for a DNS name that is in no zone. Such a name is treated as a zone of its own.
 const ALONE: Zone = Zone { ttl_s: 5, is_shared: false };
 
 /// The result of looking up a DNS query in the local table.
@@ -73,8 +73,8 @@ pub(super) fn answer(
         Known::Missing => return said(nothing(&message, Rcode::NXDOMAIN, (domain, zone))),
     };
     let Some(entry) = entry else { return said(nothing(&message, Rcode::NOERROR, (domain, zone))) };
-    // Service Connect names resolve to this host's proxy endpoint, as long as a proxy is running or the relay is
-    // needed.
+    // A Service Connect name resolves to this host's proxy endpoint if a proxy is running, or if its traffic must go
+    // through the fallback relay.
     let through = entry.endpoint.filter(|_| has_proxy || entry.needs_relay()).map(Instance::standing);
     let told = through.as_ref().map_or_else(|| chosen(&entry, chance), |one| vec![one]);
     if entry.is_shared && told.is_empty() {

@@ -35,8 +35,8 @@ const BYTES: usize = 64 << 20;
 
 const NAME: &str = "names.sock";
 
-/// A path to the control socket that is valid while this value exists. Socket paths are limited to 108 bytes and the
-/// directory's path may be longer, so the path goes through an open descriptor of the directory.
+/// A path to the resolver's control socket, valid while this value exists. Socket paths are limited to 108 bytes, and
+/// the directory's path may exceed that. So this path goes through an open descriptor of the directory.
 pub(super) struct Place {
     _folder: File,
     pub(super) path: PathBuf,

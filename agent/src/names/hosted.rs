@@ -35,7 +35,7 @@ struct Zone {
 pub(super) enum Found<'a> {
     /// Record sets of the queried type, or a CNAME record, or an alias.
     Records(Vec<&'a wire::HostedRecord>),
-    /// The name exists in this domain, without records of that type.
+    /// The name exists in this domain, but has no records of the queried type.
     NoData(&'a str),
     /// The name does not exist in this domain.
     Missing(&'a str),
@@ -65,8 +65,8 @@ impl Hosted {
         Self { zones, clients: clients.collect() }
     }
 
-    /// Looks up a name in the zones that the client can see. Returns `None` if the hosted zones do not settle the
-    /// query.
+    /// Looks up a name in the hosted zones that the client can see. Returns `None` if the query must be resolved
+    /// elsewhere.
     pub(super) fn find(&self, name: &str, kind: Rtype, client: Ipv4Addr, chance: u64) -> Option<Found<'_>> {
         let vpc_id = self.clients.get(&client).map(String::as_str);
         let candidates = || {
@@ -88,7 +88,8 @@ impl Hosted {
         let private = candidates().filter(|(_, zone)| vpc_id.is_none() && !zone.vpc_ids.is_empty());
         private.chain(candidates().filter(|(_, zone)| zone.vpc_ids.is_empty())).find_map(|(domain, zone)| {
             let sets = zone.sets(name)?;
-            // Clients query both address types, and some fail if another server denies that the name exists.
+            // Clients query both A and AAAA records. If the name has only one type, answer for the other too: some
+            // clients fail if an upstream server says that the name does not exist.
             let is_address = |number: u32| [Rtype::A, Rtype::AAAA].map(code).contains(&number);
             let has_other = is_address(code(kind)) && sets.iter().any(|set| is_address(set.kind));
             select(sets, kind, chance)
@@ -101,8 +102,8 @@ impl Hosted {
 // === impl Zone ===
 
 impl Zone {
-    /// Returns the record sets of the name, or those of the wildcard below its closest existing ancestor. Source: RFC
-    /// 4592, section 3.3.1.
+    /// Returns the record sets of the name. If the name does not exist, returns those of the wildcard below its closest
+    /// existing ancestor. Source: RFC 4592, section 3.3.1.
     fn sets(&self, name: &str) -> Option<&[wire::HostedRecord]> {
         let closest = suffixes(name).find(|suffix| self.names.contains_key(*suffix))?;
         let found =

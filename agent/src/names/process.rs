@@ -34,8 +34,8 @@ pub(super) fn recall(folder: &Path) -> wire::Names {
     kept.and_then(|bytes| wire::Names::read(&bytes).ok()).unwrap_or_default()
 }
 
-/// Returns the abstract socket address that a resolver binds to show the host's agents that it serves their
-/// installation. Like the resolver's IP address, it is scoped to the network namespace.
+/// Returns the abstract socket address for an installation. A resolver binds it to tell the host's agents which
+/// installation it serves. Like the resolver's IP address, it is scoped to the network namespace.
 fn sign(deployment: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("berth-names/{deployment}"))
 }

@@ -28,17 +28,18 @@ use crate::detour::Detour;
 use crate::endpoint::NAMES_PORT;
 use crate::limits::RELAYED_CONNECTIONS;
 
-/// The redirect to the relay, which listens on the resolver's reserved port at another address of this host.
+/// Diverts Service Connect connections to the relay. The relay listens on the resolver's reserved port, at another
+/// address of this host.
 const DETOUR: Detour = Detour { table: "berth-relay", port: NAMES_PORT };
 /// How long the proxy may be absent or unresponsive before the relay takes over. Longer than a restart of the proxy.
 const TAKEOVER: Duration = Duration::from_secs(3);
-/// The pause between two checks of the proxy, and after a failure to listen.
+/// The delay between health checks of the proxy, and before the relay retries after failing to listen.
 const POLL: Duration = Duration::from_millis(500);
 /// How often the relay's redirect rules are rewritten while active, in case a firewall reload removed them.
 const REFRESH: Duration = Duration::from_secs(10);
 /// How long a task may take to accept a connection before the next task is tried. Allows one retransmitted SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Idle time before the kernel probes a peer.
+/// How long a relayed connection may be idle before the kernel sends TCP keepalive probes.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// Diverts the Service Connect endpoints to the relay whenever the proxy fails its health check.
@@ -73,7 +74,7 @@ pub(super) async fn serve(resolver: &Arc<Resolver>) -> Infallible {
             while let Ok((client, SocketAddr::V4(peer))) = listener.accept().await {
                 let (permit, shared) = (Arc::clone(&permits).acquire_owned().await, Arc::clone(resolver));
                 resolver.scope.spawn("relayed connection", OnError::Log, async move {
-                    // The client sees an error as a closed connection.
+                    // Ignore errors: the client just sees its connection close.
                     let _ = relay(&shared, client, *peer.ip()).await;
                     drop(permit);
                     Ok::<(), Infallible>(())

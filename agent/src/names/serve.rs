@@ -115,7 +115,7 @@ impl Resolver {
         let mut question = Vec::with_capacity(BYTES);
         loop {
             question.clear();
-            // A receive error refers to an earlier response whose client had gone, so ignore it.
+            // A receive error only means that an earlier response could not reach its client, so ignore it.
             let Ok((_, peer)) = sockets.datagrams.recv_buf_from(&mut question).await else { continue };
             match self.look_up_for(peer, &question, None) {
                 Reply::Nothing => {}

@@ -1,4 +1,4 @@
-//! The resolver's index of DNS names. Updates of services are applied in place.
+//! The resolver's index of DNS names. Changes to services are applied without rebuilding the index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -81,7 +81,8 @@ impl Table {
         table
     }
 
-    /// Whether [`Self::update`] can apply all of an update. Alias networks and hosted zones need a new table.
+    /// Returns whether [`Self::update`] can apply the whole update. Changes to network aliases or hosted zones require
+    /// rebuilding the table.
     pub(super) fn can_update(news: &wire::Names) -> bool {
         let has_networks = !news.networks.is_empty() || !news.gone_networks.is_empty();
         let has_hosted = news.hosted.is_some() || !news.records.is_empty() || !news.gone_records.is_empty();
@@ -221,8 +222,8 @@ impl Entry {
         self.ttls_s.get(kind).copied()
     }
 
-    /// Returns whether any instance listens on a different port than clients connect to, so that clients cannot use its
-    /// address directly.
+    /// Returns whether the port that clients connect to differs from the port of any instance. If so, clients cannot
+    /// use the instances' addresses directly.
     pub(super) fn needs_relay(&self) -> bool {
         self.relay
             .as_ref()

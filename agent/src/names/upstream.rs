@@ -25,10 +25,11 @@ const PORT: u16 = 53;
 const LONGEST_TIMEOUT_S: u32 = 30;
 /// How long to wait for a server before also querying the next one. Clients give up after 5 s.
 const HEAD_START: Duration = Duration::from_secs(2);
-/// Replaces [`HEAD_START`] for a server that failed to respond within the last [`SILENCE_MEMORY`].
+/// How long to wait for a DNS server that failed to respond within the last [`SILENCE_MEMORY`]. Used instead of
+/// [`HEAD_START`].
 const SHORT_HEAD_START: Duration = Duration::from_millis(200);
 const SILENCE_MEMORY: Duration = Duration::from_secs(30);
-/// Size of the receive buffer, which is larger than any response.
+/// Size of the receive buffer, which is larger than any DNS response.
 const BYTES: usize = 1 << 16;
 
 /// A client for the host's DNS servers, which reloads resolv.conf when the file changes.
@@ -39,7 +40,7 @@ pub(super) struct Upstream {
     turn: AtomicUsize,
 }
 
-/// Modification time, inode and size.
+/// A file's modification time, inode and size, which show whether it has changed.
 type FileVersion = (Option<SystemTime>, u64, u64);
 
 /// The part of resolv.conf that applies to forwarded queries.
@@ -158,8 +159,8 @@ fn socket_address(server: &ScopedIp) -> SocketAddr {
     SocketAddrV6::new(*address, PORT, 0, index.unwrap_or(0)).into()
 }
 
-/// Returns false for a server error, and for the empty response of a server that does not recurse. The next server is
-/// then worth trying.
+/// Returns whether a DNS response is usable. A server error is not, and nor is the empty response of a server that does
+/// not recurse. In those cases the next server is worth trying.
 fn is_usable(response: &[u8]) -> bool {
     Message::from_octets(response).is_ok_and(|message| {
         let header = message.header();
@@ -237,8 +238,8 @@ mod tests {
         assert_eq!(servers(b"nameserver fe80::1%lo"), ["[fe80::1%1]:53"]);
     }
 
-    /// Runs two consecutive lookups. For each, returns which of two servers provided the response, and the simulated
-    /// time in milliseconds.
+    /// Runs two consecutive lookups against two servers. For each lookup, returns which server responded and the
+    /// simulated time in milliseconds.
     async fn lookups(options: &str, delays_and_codes: [(u64, u8); 2]) -> Vec<(u8, u128)> {
         let settings =
             read(format!("nameserver 10.0.0.1\nnameserver 10.0.0.2\noptions {options}").as_bytes());

@@ -52,14 +52,14 @@ struct Entry {
 pub(super) struct Said {
     /// The security groups, by id or name as the task specified them.
     pub(super) groups: Vec<String>,
-    /// Whether the task is blocked from this host, except for the services provided to tasks, and from the cloud
-    /// provider's link-local addresses.
+    /// Whether the task is blocked from reaching this host and the cloud provider's link-local addresses. The services
+    /// that the host provides to tasks stay reachable.
     pub(super) keeps_off_host: bool,
     pub(super) interface: Option<wire::TaskInterface>,
 }
 
-/// The nftables chain and match keywords for one traffic direction, and the accessor for a group's rules in that
-/// direction.
+/// The nftables chain and match keywords for one traffic direction. Also holds the accessor for a security group's
+/// rules in that direction.
 struct Direction {
     chain: &'static str,
     priority: &'static str,
@@ -98,7 +98,8 @@ impl Filter {
         let attached: Vec<_> = tasks.iter().map(|task| (task, interface(task))).collect();
         let isolation = Isolation::new(&attached, fleet, reserved);
         let mut groups = fleet.groups.clone();
-        // A group whose rules refer to subnets is replaced by a copy that is expanded for the task's VPC.
+        // If a security group's rules refer to subnets, use a copy of the group with those rules expanded for the
+        // task's VPC.
         let mut localize = |id: String, vpc_id: &str| {
             let expanded = fleet.groups.get(&id).and_then(|group| isolation.expand(group, vpc_id));
             let Some((number, group)) = expanded else { return id };

@@ -16,10 +16,12 @@ const POLICY: &str = "to-berth";
 /// running or uses its iptables backend.
 const ZONES: [&str; 4] = ["chain", "inet", "firewalld", "mangle_PREROUTING_ZONES"];
 
-/// Minimum time before firewalld is configured again after a success, because a reload disturbs other software.
+/// Minimum time between a successful configuration of firewalld and the next attempt, because a reload disturbs other
+/// software.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Minimum time before firewalld is configured again after a failure. It may only have been starting up.
+/// Minimum time between a failed configuration of firewalld and the next attempt. The failure may only mean that
+/// firewalld was starting up.
 const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
 /// The time and result of the last attempt to configure firewalld.

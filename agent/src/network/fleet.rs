@@ -8,7 +8,7 @@ use berth_proto::agent::v1 as wire;
 
 use super::vpc::Vpcs;
 
-/// The parts of the fleet-wide task network that this instance needs.
+/// The parts of the task network configuration of all hosts that this instance needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fleet {
     pub(super) generation: u64,
@@ -107,7 +107,8 @@ fn block(text: &str) -> Result<Block, String> {
 /// meaning are rejected.
 fn id(text: &str) -> Result<String, String> {
     let is_plain = text.strip_prefix("sg-").is_some_and(|rest| {
-        // The length limit fits the longest id, that of the default VPC's default group.
+        // The length limit allows for the longest security group id, which belongs to the default group of the default
+        // VPC.
         !rest.is_empty() && rest.len() <= 20 && rest.bytes().all(|one| one.is_ascii_alphanumeric())
     });
     if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a valid security group ID")) }

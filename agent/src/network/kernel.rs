@@ -32,7 +32,7 @@ const OVERLAY_ID: u32 = 0xbe;
 pub(crate) const OVERLAY_PORT: u16 = 4789;
 /// The size of the outer Ethernet, IP, UDP and VXLAN headers. Source: RFC 7348.
 const OVERLAY_HEADERS: u32 = 50;
-/// The default MTU, and also the maximum: other hosts may not support a larger one even if this host does.
+/// The default MTU, which is also the maximum. Other hosts may not support an MTU above it, even if this host does.
 const ETHERNET_MTU: u32 = 1_500;
 /// The lower bound for the underlying MTU, which is the minimum that IPv6 requires.
 const LEAST_MTU: u32 = 1_280;

@@ -40,10 +40,11 @@ pub(super) struct Observed {
     pub(super) neighbours: BTreeSet<Neighbour>,
     /// The forwarding database entries of the VXLAN overlay.
     pub(super) forwarding: BTreeSet<Forwarding>,
-    /// The WireGuard configuration. `None` if it is missing, or has a form that Berth never configures.
+    /// The WireGuard configuration. `None` if it is missing, or has settings that Berth never uses.
     pub(super) tunnels: Option<Tunnels>,
     pub(super) subnets: Vec<Subnet>,
-    /// The destinations and gateways of routes that Berth did not create, excluding default destinations.
+    /// The destinations and gateways of routes that Berth did not create. The destinations of default routes are left
+    /// out.
     pub(super) foreign: BTreeSet<Block>,
 }
 

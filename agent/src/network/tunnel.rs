@@ -51,8 +51,8 @@ pub(super) struct End {
     pub(super) blocks: BTreeSet<Block>,
 }
 
-/// Reads the current WireGuard configuration. Returns `None` if it cannot be read, or has a form that Berth never
-/// configures.
+/// Reads the current WireGuard configuration. Returns `None` if it cannot be read, or has settings that Berth never
+/// uses.
 pub(super) async fn observe() -> Option<Tunnels> {
     Tunnels::read(&run("wg", &["show", TUNNEL, "dump"], "").await.ok()?)
 }

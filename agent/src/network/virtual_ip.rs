@@ -33,8 +33,8 @@ impl VirtualIps {
             return Ok(());
         }
         let served = || self.0.iter().filter(|(_, targets)| !targets.is_empty());
-        // A UDP flow would stay bound to a stopped task for as long as the client keeps sending. Changing the conntrack
-        // zone with the targets starts a new flow.
+        // A UDP flow would stay bound to a stopped task for as long as the client keeps sending. So the conntrack zone
+        // changes whenever the targets change, which starts a new flow.
         writeln!(
             text,
             "\tchain virtual_zones {{\n\t\ttype filter hook prerouting priority raw; policy accept;"
@@ -53,8 +53,8 @@ impl VirtualIps {
             let (count, choices) = (choices.len(), choices.join(", "));
             writeln!(text, "\t\tip daddr {address} dnat to numgen random mod {count} map {{ {choices} }}")?;
         }
-        // Virtual IPs are routed to the host, so reject those of services without tasks. Otherwise the host's own
-        // servers would respond.
+        // Reject traffic to the virtual IP of a service that has no tasks. Virtual IPs are routed to the host, so the
+        // host's own servers would otherwise respond.
         let all = self.0.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         writeln!(
             text,

@@ -7,7 +7,7 @@ use berth_model::ec2::network::Block;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::vpc_listener::Scope;
 
-/// The VPCs of the region, as far as this instance needs them. The default VPC has an empty id.
+/// The parts of the region's VPC configuration that this instance needs. The default VPC has an empty id.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
     /// The subnets, by id.
@@ -94,7 +94,7 @@ impl Vpcs {
         }
     }
 
-    /// The tasks whose addresses can be used on this host.
+    /// Returns the VPC tasks whose addresses can be routed on this host without conflicting with a reserved address.
     pub(super) fn usable<'a>(&'a self, reserved: &'a Reserved) -> impl Iterator<Item = &'a Task> {
         self.tasks.iter().filter(|task| task.via.is_none() || !reserved.contains(task.address))
     }

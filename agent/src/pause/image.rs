@@ -14,7 +14,7 @@ const HEADER_BYTES: u16 = 64;
 const SEGMENT_BYTES: u16 = 56;
 /// The machine type of x86-64. Source: the ELF specification, `e_machine`.
 const X86_64: u16 = 62;
-/// The ELF machine type of 64-bit ARM, from the same source as [`X86_64`].
+/// The machine type of 64-bit ARM. Source: the ELF specification, `e_machine`.
 const AARCH64: u16 = 183;
 
 /// Returns a tar archive with the pause binary, or `None` for an unsupported CPU architecture.

@@ -32,7 +32,7 @@ pub(super) struct Source {
     entropy: Entropy,
 }
 
-/// Decides whether a failed request is repeated.
+/// The policy that decides whether a failed request is retried.
 pub(super) struct Retry {
     period: Duration,
     first_failure: Option<Instant>,
@@ -132,8 +132,8 @@ impl Download {
         Ok(None)
     }
 
-    /// Receives the next chunk of the blob. It is empty for a heartbeat, and when a busy controller has ended the call
-    /// early.
+    /// Receives the next chunk of the blob. Returns an empty chunk if the controller sent a heartbeat, or if it ended
+    /// the call early because it is busy.
     async fn receive(&mut self, at: usize) -> Result<Bytes, Status> {
         let (chunks, start) = match &mut self.call {
             Some(call) => call,

@@ -62,8 +62,8 @@ impl ImagePulls for Mock {
     }
 }
 
-/// Opens an endpoint for the manifest `sha256:0`. A `None` in `controllers` stands for a controller of an older
-/// version.
+/// Opens an endpoint for the manifest `sha256:0`. A `None` in `controllers` stands for a controller that is too old to
+/// serve image pulls.
 fn endpoint(controllers: &[Option<Mock>], shutdown: &Shutdown) -> Endpoint {
     let serve =
         |mock: &Option<Mock>| {

@@ -233,7 +233,7 @@ impl Runtime for Docker {
         if client.info().await.is_ok_and(|about| host::has_containerd_images(&about))
             && self.can_limit_disk.swap(false, Relaxed)
         {
-            // With this image store, Docker silently accepts a disk limit but does not enforce it.
+            // With the containerd image store, Docker silently accepts a disk limit but does not enforce it.
             tracing::info!(
                 "this engine uses the containerd image store, which does not support container disk limits"
             );
@@ -336,7 +336,8 @@ impl Runtime for Docker {
         let limits_disk = launch.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
         let mut created = create(limits_disk).await;
         if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_about_storage(error)) {
-            // This is a property of the host, so log it once and stop requesting disk limits.
+            // Support for disk limits depends on the host, not on the container. So log this once and stop requesting
+            // disk limits.
             tracing::info!(error = %error, "this engine does not support container disk limits");
             self.can_limit_disk.store(false, Relaxed);
             created = create(false).await;
@@ -358,7 +359,7 @@ impl Runtime for Docker {
         let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let started = client.start_container(runtime_id, None).await.map_err(explain);
-        // Release the reserved ports: Docker has either bound them or failed to.
+        // Release the reservation of the host ports, because Docker has now tried to bind them.
         self.ranges.release(runtime_id);
         started.inspect(|()| self.calls.note_start())
     }
@@ -382,7 +383,7 @@ impl Runtime for Docker {
 
     async fn resume(&self, runtime_id: &str) -> Result<(), Error> {
         match self.client().await?.unpause_container(runtime_id).await {
-            // For a container that is not paused, older Docker versions return 500 and newer ones 409.
+            // If the container is not paused, Docker returns 500 in its older versions and 409 in its newer versions.
             Err(_) if !self.is_paused(runtime_id).await? => Ok(()),
             resumed => resumed.map_err(explain),
         }

@@ -31,7 +31,8 @@ pub fn by_digest(reference: &str, digest: &str) -> String {
     format!("{}:{tag}", repository(reference))
 }
 
-/// Returns the local image name from which containers of a built-in registry image are created.
+/// Returns the name under which this host stores an image of the built-in registry. Containers are created from that
+/// name.
 #[must_use]
 pub fn local(reference: &str) -> String {
     digest(reference).map_or_else(|| reference.to_owned(), |digest| by_digest(reference, digest))
@@ -49,7 +50,8 @@ pub fn recorded_digest(name: &str) -> Option<String> {
     encoded(name)?.strip_prefix("sha256-").map(|hex| format!("sha256:{hex}"))
 }
 
-/// Returns whether Docker could match the reference to this image ID, as it does for any prefix of an ID.
+/// Returns whether Docker could resolve the reference to this image ID. Docker accepts any prefix of an ID as a
+/// reference.
 #[must_use]
 pub fn matches_id(reference: &str, id: &str) -> bool {
     id.trim_start_matches("sha256:").starts_with(reference.trim_start_matches("sha256:"))

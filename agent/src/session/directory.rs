@@ -1,8 +1,7 @@
 //! The controller addresses to connect to: those that the operator configured, and those learned from controllers.
 //!
-//! Agents outlive the controllers that they were configured with, so the latest learned addresses are stored in the
-//! ledger. The configured addresses are always tried too, because the learned ones may be stale or unreachable from
-//! this host.
+//! Agents outlive the controllers that they were configured with, so the latest learned addresses are stored on disk.
+//! The configured addresses are always tried too, because the learned ones may be stale or unreachable from this host.
 
 use crate::channels::is_address;
 use crate::limits;

@@ -29,7 +29,8 @@ pub(super) struct Logs {
     open: Arc<Mutex<HashMap<String, CancellationToken>>>,
 }
 
-/// A named stream type, because tonic requires `'static` and the compiler fails to infer that for a boxed trait object.
+/// A named stream type. tonic requires a `'static` stream, and the compiler fails to infer that for a boxed trait
+/// object.
 struct Chunks(BoxStream<'static, wire::LogChunk>);
 
 // === impl Logs ===
@@ -97,7 +98,7 @@ impl Stream for Chunks {
     }
 }
 
-/// Finds the containers of a finished task. The agent's engine has forgotten them, but they stay in the container
+/// Finds the containers of a finished task. The task engine no longer tracks them, but they stay in the container
 /// runtime for a while so that their logs can be read.
 async fn left_over(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<Located> {
     // If the container runtime is unavailable, the logs cannot be read either.
@@ -151,7 +152,8 @@ fn cut(head: &wire::LogChunk, record: &LogRecord) -> Vec<wire::LogChunk> {
     record.bytes.chunks(limits::LOG_CHUNK_BYTES).map(chunk).collect()
 }
 
-/// Returns the first chunk, which identifies the request, so that the controller can match even an empty log to it.
+/// Returns the first chunk of a log stream. It identifies the request, so that the controller can match the stream to
+/// its request even if the log is empty.
 fn announcement(request: &wire::OpenLogs) -> wire::LogChunk {
     wire::LogChunk {
         request_id: request.request_id.clone(),

@@ -8,7 +8,7 @@ use berth_proto::agent::v1::controller_message::Message as Down;
 /// again.
 #[derive(Debug, Default)]
 pub(super) struct Retained {
-    /// The digests of the retained data, to send in the next hello.
+    /// The digests of the retained DNS names and task network, to send in the hello message of the next session.
     pub(super) digests: wire::Resume,
     /// The task network, with all updates applied.
     pub(super) network: wire::FleetNetwork,
@@ -17,7 +17,8 @@ pub(super) struct Retained {
 // === impl Retained ===
 
 impl Retained {
-    /// Records the digests in a message. A controller that predates digests sends the full data, which clears them.
+    /// Records the digests that a controller's message carries. A controller too old to support digests sends the full
+    /// data instead, and that clears the stored digests.
     pub(super) fn note(&mut self, message: &wire::ControllerMessage) {
         match &message.message {
             Some(Down::Network(whole)) => self.digests.network.clone_from(&whole.digests),

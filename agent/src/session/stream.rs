@@ -29,7 +29,7 @@ const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(50);
 const SILENT_INTERVALS: u32 = 3;
 /// How long to wait for the controller to close the session when the agent shuts down.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// The slots of the outbound channel that reports leave free for heartbeats and replies.
+/// How much of the outbound channel's capacity is reserved for heartbeats and replies. Reports cannot use it.
 const RESERVED_SLOTS: usize = 4;
 
 pub(super) struct Stream<'a> {
@@ -47,7 +47,7 @@ pub(super) struct Stream<'a> {
     health: wire::HostHealth,
     heartbeat_interval: Duration,
     heard_at: Instant,
-    /// The number of heartbeats sent since `heard_at`. They are counted, rather than the elapsed time, so that a stall
+    /// The number of heartbeats sent since `heard_at`. Counting heartbeats instead of elapsed time means that a stall
     /// of this process is not mistaken for a silent controller.
     unanswered: u32,
     /// Whether the controller has sent a heartbeat. Only then does silence count as a failure.
@@ -234,7 +234,8 @@ impl<'a> Stream<'a> {
                 self.hears_heartbeats = true;
                 Ok(())
             }
-            // Ignore a repeated welcome, and an empty message, which is of a type from a newer version.
+            // Ignore a repeated welcome. Also ignore an empty message, which means that the controller is newer than
+            // this agent and sent an unknown message type.
             Some(Down::Welcome(_)) | None => Ok(()),
         }
     }
@@ -303,7 +304,7 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Requests a renewal of the host's lease. Only hosts with fenced tasks need a lease.
+    /// Requests a renewal of the host's lease. Only hosts that run tasks of `atMostOne` services need a lease.
     fn request_lease(&self) {
         if self.parts.ledger.manifest().tasks.values().any(|task| task.is_fenced) {
             let requested_at_ms = u64::try_from(lease::now().unwrap_or_default().as_millis()).unwrap_or(0);
@@ -325,8 +326,8 @@ impl<'a> Stream<'a> {
         self.expect_acknowledgement(has_sent);
     }
 
-    /// Sends the latest resource usage samples. They are skipped if the channel is nearly full, because the next
-    /// sampling round sends new ones.
+    /// Sends the latest resource usage samples. They are skipped if the channel is nearly full, because new samples
+    /// follow in the next sampling period.
     fn tell_usage(&self) -> Result<(), Error> {
         let told = self.parts.usage.latest(self.parts.clock.unix_ms());
         if (told.tasks.is_empty() && told.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS {

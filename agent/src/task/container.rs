@@ -63,7 +63,7 @@ pub(crate) fn pairs(binding: &ecs::NetworkBinding) -> impl Iterator<Item = (u16,
 // === impl Exit ===
 
 impl Exit {
-    /// Returns the exit of a process that ended by itself or by a signal.
+    /// Returns the exit details for a process that ended by itself or by a signal.
     #[must_use]
     pub fn with_code(code: i32, at_ms: i64) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Exit {
         }
     }
 
-    /// Returns the exit of a container that something other than the agent removed.
+    /// Returns the exit details for a container that disappeared without the agent removing it.
     #[must_use]
     pub fn vanished(at_ms: i64) -> Self {
         let reason = "ContainerVanishedError: No container matching saved ID found".to_owned();
@@ -191,8 +191,8 @@ impl Container {
             return;
         }
         if self.seen.busy == Some(Action::Start) {
-            // The exit event arrived before the result of the start call, which determines whether the container ran at
-            // all.
+            // The exit event arrived before the result of the start call. Save it until then, because that result
+            // determines whether the container ran at all.
             self.early_exit = Some(exit.clone());
             return;
         }

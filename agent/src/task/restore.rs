@@ -62,8 +62,8 @@ impl Task {
         self.is_dirty = true;
     }
 
-    /// Stops the task without launching it, because it already ran here. The controllers still have its report with
-    /// this `version`.
+    /// Stops the task without launching it, because it already ran on this host. `version` is the version of the
+    /// outdated report that the controllers still hold.
     pub fn end_as_forgotten(&mut self, version: u64, now_ms: i64) {
         self.supersede(version);
         let reason = "The task had already stopped when the cluster was restored from an older state";

@@ -5,8 +5,8 @@ use berth_proto::agent::v1::HostSample;
 use crate::disk::DiskUse;
 use crate::runtime::Runtime;
 
-/// The number of host samples per disk usage query. The disk fills slowly, and each query needs a call to the container
-/// runtime.
+/// Disk usage is queried only once per this many host samples. The disk fills slowly, and each query needs a call to
+/// the container runtime.
 const LOOKS_A_DISK: u32 = 12;
 
 /// The sampler of host utilisation, with its previous readings.

@@ -3,8 +3,8 @@
 
 use serde_json::{Map, Value, json};
 
-/// Adds to a container's Docker stats the interface counters of process `holder`, which holds the task's network
-/// namespace. Returns false if the stats already have counters, or if none can be read.
+/// Adds network interface counters to a container's Docker stats. They are read from process `holder`, which holds the
+/// task's network namespace. Returns false if the stats already have counters, or if none can be read.
 pub(crate) fn add(stats: &mut Value, holder: Option<u32>) -> bool {
     let has_own = stats["networks"].as_object().is_some_and(|networks| !networks.is_empty());
     let Some(pid) = holder.filter(|_| !has_own) else { return false };

@@ -67,8 +67,8 @@ impl Registry {
         Ok(entries.into_iter().filter(|entry| entry.state == State::Staged).map(message).collect())
     }
 
-    /// Records that the staged copy in this source was removed. A copy on which a task has started in the meantime
-    /// keeps its state.
+    /// Records that the uncommitted copy that an import left in `source` was removed. If a task has started on the copy
+    /// in the meantime, the copy keeps its state.
     pub async fn unstage(&self, source: &Source) -> io::Result<()> {
         let source = source.clone();
         self.update(move |entries| {
@@ -79,7 +79,8 @@ impl Registry {
         .await
     }
 
-    /// Whether the volume's source holds only what an earlier move left behind, and so may be overwritten or removed.
+    /// Returns whether the volume's source (its host path or Docker volume) holds only leftovers of an earlier move. If
+    /// so, the source may be overwritten or removed.
     pub async fn is_disposable(&self, volume: &PersistentVolume) -> io::Result<bool> {
         let (source, name) = (Source::from_message(volume), volume.name.clone());
         self.update(move |entries| {
@@ -89,13 +90,13 @@ impl Registry {
         .await
     }
 
-    /// Fails if this host's copy is not the volume's valid content.
+    /// Fails if this host's copy of the volume must not be used, for example because it is outdated.
     pub async fn check(&self, volume: &PersistentVolume) -> io::Result<()> {
         let volume = volume.clone();
         self.update(move |entries| check(entries, &volume, State::Used)).await
     }
 
-    /// Records the state of a copy before it is acted on. Fails if the request is outdated.
+    /// Records the state of a volume's copy before the agent acts on that copy. Fails if the request is outdated.
     pub async fn mark(&self, volume: &PersistentVolume, state: State) -> io::Result<()> {
         let volume = volume.clone();
         self.update(move |entries| {

@@ -1,7 +1,7 @@
-//! `berth-agent volume ACTION PATH`: reads and writes the files of a volume, inside a toolbox container.
+//! `berth-agent volume ACTION PATH`: reads and writes the files of a volume, inside a helper container (the toolbox).
 //!
-//! GNU tar packs and unpacks. An import is unpacked beside the volume's files and verified there, and only `commit`
-//! replaces them.
+//! GNU tar packs and unpacks. An import is unpacked beside the volume's files and verified there. Only `commit`
+//! replaces the volume's files.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -35,7 +35,7 @@ pub(crate) enum IfMissing {
     Fail,
 }
 
-/// Removes the toolbox containers that an earlier agent process left behind.
+/// Removes the volume tool's containers that an earlier agent process left behind.
 pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     for container in runtime.list().await.unwrap_or_default() {
         if container.labels.contains_key(label::TOOLBOX) {
@@ -44,7 +44,7 @@ pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     }
 }
 
-/// Removes all toolbox containers of a volume source. No request may be working on that source.
+/// Removes all of the volume tool's containers for a volume source. No request may be working on that source.
 pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<(), Error> {
     for container in runtime.list().await? {
         if container.labels.get(label::TOOLBOX).is_some_and(|label| label == source.as_str()) {
@@ -57,7 +57,7 @@ pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<
 // === impl Toolbox ===
 
 impl Toolbox {
-    /// Starts a toolbox container. [`Error::NotFound`] means that the volume's source does not exist.
+    /// Starts a container for the volume tool. [`Error::NotFound`] means that the volume's source does not exist.
     pub(crate) async fn start(
         runtime: &dyn Runtime,
         pauses: &Pauses,
@@ -75,8 +75,8 @@ impl Toolbox {
             let files = [&launch.files[..], &[mount(path)]].concat();
             match runtime.create(&Launch { files, ..launch.clone() }).await {
                 Err(error) if error.to_string().contains(&format!("does not exist: {path}")) => {
-                    // Only the archive shows whether the volume is a file or a directory, so the tool creates it in its
-                    // parent directory.
+                    // Mount the parent directory and let the tool create the volume there, because only the archive
+                    // shows whether the volume is a file or a directory.
                     let split =
                         path.trim_end_matches('/').rsplit_once('/').filter(|_| missing == IfMissing::Create);
                     let (parent, name) = split.ok_or_else(|| Error::NotFound(error.to_string()))?;

@@ -135,7 +135,7 @@ impl Host {
         Self { docker_host, runtime, ledger, store, engine, outbox, shutdown, seen: BTreeMap::new(), tasks }
     }
 
-    /// Stops the agent's engine, calls `between`, and starts a new engine on the same ledger and containers.
+    /// Stops the agent's engine, calls `between`, and starts a new engine on the same task ledger and containers.
     pub(crate) async fn restart(self, between: impl FnOnce()) -> Self {
         self.shutdown.drain(PATIENCE).await.expect("the engine stops before the deadline");
         between();

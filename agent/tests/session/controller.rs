@@ -1,4 +1,4 @@
-//! A controller that the test scripts, and an in-process network.
+//! A fake controller that tests drive step by step, and an in-process network.
 
 use std::collections::HashMap;
 use std::io;

@@ -53,8 +53,8 @@ const PREFIX_BYTES: usize = 5;
 #[derive(Clone, Copy)]
 struct Seen;
 
-/// A call in progress. It is recorded on drop, so that a client's disconnect does not hide it: the change may still be
-/// committed.
+/// An API call in progress. It is recorded in the audit trail on drop, so that it appears even if the client
+/// disconnects. The call's change may still be committed after a disconnect.
 struct Running {
     trail: Trail,
     call: Option<Call>,

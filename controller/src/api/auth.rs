@@ -186,8 +186,8 @@ impl Authenticator {
         Ok(principal)
     }
 
-    /// Verifies a token. Another controller's token is also tried against the jump-filtered clock: a leader whose clock
-    /// has jumped keeps its term, so it must still accept the reads and writes of its followers.
+    /// Verifies a token. A token from another controller is also checked against the clock that filters out jumps. A
+    /// leader whose clock has jumped keeps its term, so it must still accept the reads and writes of its followers.
     fn verify(
         &self,
         token: &str,

@@ -53,8 +53,8 @@ use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::Chosen;
 
-/// In strict mode a role's trust policy also applies to administrators, so this call needs an up-to-date view even for
-/// them.
+/// The gRPC path of AssumeRole. In strict mode a role's trust policy also applies to administrators, so even their
+/// calls need an up-to-date view.
 const ASSUME_ROLE: &str = "/berth.sts.v1.SecurityTokens/AssumeRole";
 
 /// Decides whether a principal may make a request. Clones share their state.
@@ -70,7 +70,8 @@ pub(crate) struct Authorizer {
 #[derive(Clone, Debug)]
 pub(crate) struct GrantedBy(pub(crate) String);
 
-/// A request extension which marks that the local view includes every write that was acknowledged before the call.
+/// A request extension that is present if the local view is up to date: it includes every write acknowledged before the
+/// call.
 #[derive(Clone, Copy)]
 pub(super) struct Linearized;
 
@@ -92,8 +93,8 @@ struct Guard {
     path: String,
     granted_by: Option<GrantedBy>,
     record: Option<CallRecord>,
-    /// The result of the state budget check, for a request that adds to the state. It is reported only to an authorised
-    /// caller.
+    /// Whether the replicated state has room for this request, if the request adds to it. An error is reported only to
+    /// an authorised caller.
     room: Option<Result<(), ApiError>>,
     has_passed: AtomicBool,
     /// The encoded request of a streaming call, retained so that it can be re-authorised.

@@ -22,7 +22,8 @@ use crate::store::metrics::OfRegion;
 /// The replicated Raft log, and the state that results from applying it.
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
-    /// Returns a subscription to the states that this controller applies. They may lag behind the leader.
+    /// Returns a subscription to this controller's state as the Raft log is applied. The state may lag behind the
+    /// leader's.
     fn views(&self) -> Views;
 
     /// Returns a state that includes every write that was acknowledged before this call.
@@ -47,7 +48,8 @@ pub trait Consensus: Send + Sync + 'static {
         command: Command,
     ) -> Result<(Revision, Outcome), ProposeError>;
 
-    /// Starts to record the states that this controller applies. By default, the recording stays empty.
+    /// Starts to record each new state that this controller reaches by applying the log. The default implementation
+    /// records nothing.
     fn record(&self) -> Recording {
         Recording::default()
     }
@@ -63,8 +65,8 @@ pub trait Consensus: Send + Sync + 'static {
     }
 }
 
-/// A state to validate a write on, which may be stale. If the write commits under `condition`, the state included every
-/// write that was acknowledged before it.
+/// A possibly stale state to validate a write on. If the write commits under `condition`, that proves that the state
+/// included every write acknowledged earlier.
 pub struct Basis {
     pub view: View,
     /// The condition that the leader checks before it accepts the write.

@@ -1,5 +1,5 @@
-//! The outermost middleware: assigns each call a request id, records its metrics, and ensures that every error to a
-//! client names an exception.
+//! The outermost middleware: assigns each call a request id, records its metrics, and ensures that every error sent to
+//! a client has an AWS exception name.
 
 use std::fmt;
 use std::sync::Arc;

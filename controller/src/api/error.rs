@@ -357,8 +357,8 @@ fn proposed(error: &ProposeError) -> Status {
     }
 }
 
-/// Converts a rejection that remained after revalidation into a status. The request either lost too many races with
-/// concurrent writes, or hit a bug.
+/// Converts a command's rejection into a gRPC status, once retries have not helped. The request either lost too many
+/// races with concurrent writes, or hit a bug.
 fn rejected(rejection: &Rejection) -> Status {
     let lost = |what: &str| {
         let message = format!("{what} was modified concurrently. Try again.");

@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) image_download_requests: Arc<Semaphore>,
     /// Locks that prevent duplicate concurrent downloads by the pull-through cache.
     pub(crate) fetches: Exclusive,
-    /// The transport for the controller's calls to its own API. Set once the routes exist.
+    /// The transport for the controller's calls to its own API. It is set after the API's routes have been built.
     pub(crate) transport: OnceLock<Weak<dyn Transport>>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
 /// The result of a write, from which the handler renders its response.
 pub(crate) struct Done<T, S = State> {
-    /// The value that validation returned, which identifies the resource in the response.
+    /// The value that validation returned. It identifies the resource to render in the response.
     pub(crate) subject: T,
     /// The outcome of applying the command.
     pub(crate) outcome: Outcome,
@@ -143,8 +143,8 @@ impl Handlers {
         Ok(Response::new(answer(&request, &caller.select(&view), &admission).map_err(Error::from)?))
     }
 
-    /// Serves a write: validates the request, proposes its command, and renders the response with `answer`. The
-    /// resource may already be deleted in the state that `answer` gets.
+    /// Serves a write: validates the request, proposes its command, and renders the response with `answer`. By the time
+    /// `answer` reads the state, the resource may already have been deleted.
     pub(crate) async fn change<Q: InCluster, T: Send, A>(
         &self,
         request: Request<Q>,
@@ -234,8 +234,8 @@ impl Shared {
         Ok(view)
     }
 
-    /// Returns the cheapest state to validate a write on, and the condition under which that state is current. There is
-    /// no condition if it is known to be current.
+    /// Returns a state to validate a write on, with as few round trips as possible. Also returns a condition for the
+    /// leader to check, unless the state is known to be current.
     async fn first_view(&self, caller: &Caller) -> Option<(View, Option<Condition>)> {
         let consensus = &self.parts.consensus;
         if caller.is_linearized {
@@ -355,16 +355,15 @@ fn tasks_of(command: &Command) -> usize {
     if let Command::StartTasks(start) = command { start.tasks.len() } else { 0 }
 }
 
-/// Returns whether all tasks of a command were rejected because their instances have filled up, so that placement
-/// should be retried. A partial rejection is reported to the caller instead, because the other tasks have already
-/// started.
+/// Returns whether all tasks of a command were rejected because their instances have filled up. Placement is then
+/// retried. A partial rejection is reported to the caller instead, because the other tasks have already started.
 fn started_none(outcome: &Outcome, tasks: usize) -> bool {
     matches!(outcome, Outcome::Started { refused } if !refused.is_empty() && refused.len() == tasks)
 }
 
 /// Returns whether a command often conflicts with concurrent requests, and so needs more retries. For example,
-/// Terraform changes a role's policies and an Auto Scaling group's tags in parallel, and only one request wins each
-/// round.
+/// Terraform changes a role's policies and an Auto Scaling group's tags in parallel, and only one of the competing
+/// requests succeeds on each attempt.
 fn is_contended(command: &Command) -> bool {
     // Terraform also changes a load balancer's listeners and rules, a log group's filters and an application's
     // deployment groups in parallel.
@@ -388,7 +387,7 @@ fn races(rejection: &Rejection, is_contended: bool) -> usize {
     match rejection {
         Rejection::Stale { .. } if is_contended => RACES_PER_REGISTRATION,
         Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
-        // Only one of the concurrent registrations gets the revision number in each round.
+        // On each attempt, only one of the concurrent registrations gets the next revision number.
         Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,
         Rejection::Refused(_) | Rejection::Malformed(_) => 0,
     }

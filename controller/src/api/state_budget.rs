@@ -1,11 +1,12 @@
 //! The byte budget of the replicated state.
 //!
 //! Every controller holds the whole state in memory, so requests that add to it are rejected once it is too large.
-//! Reads, deletes, updates, planners and agents are not affected. The budget is checked before the Raft log, so it may
-//! differ between controllers.
+//! Reads, deletes, updates, planners and agents are not affected. The budget is checked before a command enters the
+//! Raft log, so controllers may have different budgets.
 //!
-//! Measuring the size reads the whole state. It is done on demand, on a blocking thread, and the requests admitted
-//! since then are added as an estimate. A request waits for a measurement only if that estimate is over the budget.
+//! Measuring the size reads the whole state, so it is done on demand, on a blocking thread. The estimated size of the
+//! requests admitted since the last measurement is added to it. A request waits for a measurement only if that sum is
+//! over the budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +46,7 @@ const ADDING: &[&str] = &[
 
 /// Operations that match a prefix in `ADDING`, but are admitted even over the budget.
 const ALWAYS_ADMITTED: &[&str] = &[
-    // These store their data outside the state, or in a bounded queue.
+    // These operations store their data outside the state, or in a bounded queue.
     "CreateLogStream",
     "PutEvents",
     "PutLogEvents",
@@ -57,7 +58,7 @@ const ALWAYS_ADMITTED: &[&str] = &[
     "RegisterInstance",
     "RegisterInstancesWithLoadBalancer",
     "RegisterTargets",
-    // These delete data, or are needed before a delete.
+    // These operations delete data, or are needed before a delete.
     "PutBucketLifecycle",
     "PutClusterCapacityProviders",
     "PutLifecyclePolicy",
@@ -66,8 +67,8 @@ const ALWAYS_ADMITTED: &[&str] = &[
     "UpdateSecretVersionStage",
 ];
 
-/// The estimated overhead of a stored record over its request, for ids, times and field names. Encrypted bytes also
-/// take up to two bytes each.
+/// An estimate of how much larger a stored record is than its request, because of ids, times and field names. Encrypted
+/// bytes also take up to two bytes each.
 const RECORD_BYTES: u64 = 1024;
 const STORED_PER_REQUEST_BYTE: u64 = 2;
 
@@ -99,7 +100,8 @@ struct Size {
     admitted_bytes: u64,
 }
 
-/// Returns whether the operation at this gRPC path adds to the state, and so is rejected over the budget.
+/// Returns whether the operation at this gRPC path adds to the state. Such operations are rejected while the state is
+/// over its budget.
 pub(super) fn adds_to_state(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     ADDING.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)

@@ -19,7 +19,7 @@ use super::error::IntoStatus;
 /// The gRPC metadata key for the caller's W3C trace context.
 const TRACEPARENT: &str = "traceparent";
 
-/// Controllers make thousands of calls a second to each other, so those are traced only at debug level.
+/// Controllers call each other thousands of times a second, so those calls are traced only at debug level.
 const PEERS: &str = "/berth.peer.v1.Peers/";
 const BLOBS: &str = "/berth.blob.v1.";
 

@@ -20,7 +20,7 @@ use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{KEY_BURST_SECONDS, KEY_USE_RESOLUTION};
 
-/// The bucket key that all unauthenticated callers share.
+/// The name of the token bucket that all unauthenticated callers share.
 const STRANGERS: &str = "strangers";
 
 /// The token bucket and last-use time of each access key. Clones share them.
@@ -61,8 +61,8 @@ impl Usage {
         key.bucket.take(self.rate)
     }
 
-    /// Returns the last-use times that need to be written to the state, and marks them as reported. A key is returned
-    /// at most once per `KEY_USE_RESOLUTION`.
+    /// Returns the last-use times that need to be written to the state, and records them as reported. An access key is
+    /// returned at most once per `KEY_USE_RESOLUTION`.
     pub(crate) fn take_news(&self) -> Vec<(String, Timestamp)> {
         let mut news = Vec::new();
         for (id, key) in self.keys.lock().iter_mut() {

@@ -68,8 +68,8 @@ impl Config {
         }
     }
 
-    /// Returns the host names and addresses for this controller's certificate, in addition to the name that all
-    /// certificates have.
+    /// Returns the host names and addresses for this controller's certificate. Every controller's certificate also has
+    /// the DNS name `berth`, which is not listed here.
     pub fn certificate_names(&self) -> Vec<String> {
         let host =
             self.advertise.rsplit_once(':').map(|(host, _port)| host.trim_matches(['[', ']']).to_owned());

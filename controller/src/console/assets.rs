@@ -88,7 +88,7 @@ const FILES: &[(&str, &[u8])] = &files![
 ];
 const PAGE: &str = include_str!("../../console/index.html");
 
-/// Files with these prefixes are loaded by the pages that need them (`libraries.js`).
+/// The name prefixes of the libraries that `libraries.js` loads only when a page needs them.
 const ON_DEMAND: [&str; 2] = ["uplot", "xterm"];
 
 /// Placeholders in `index.html` for the assets' base URL and the module preload links.
@@ -134,8 +134,8 @@ pub(super) async fn page(headers: HeaderMap) -> Response {
     ASSETS.page.response(&headers, "no-cache", &tag)
 }
 
-/// Serves a static file. During an upgrade, a browser may request another version than this controller has, and that
-/// response must not be cached.
+/// Serves a static file. During an upgrade, a browser may request a version of the file that this controller does not
+/// have. The response to such a request must not be cached.
 pub(super) async fn asset(Path((version, name)): Path<(String, String)>, headers: HeaderMap) -> Response {
     let Some(file) = ASSETS.files.get(&*name) else { return StatusCode::NOT_FOUND.into_response() };
     let is_same = version == ASSETS.version;

@@ -27,7 +27,8 @@ use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
 use crate::protocol::direct::Fault;
 
-/// The stream needs a credential type that may call `WatchEvents`. Each change is then authorised individually.
+/// The operation whose credential types may open the console's event stream. Each change is then authorised
+/// individually.
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";
 
 /// A predicate that returns whether the user is allowed to see a change.

@@ -121,7 +121,8 @@ impl Console {
         let rejected =
             |fault: &Fault| self.trail.unauthenticated(None, Some(id), &fault.name, &self.request_id());
         let held = held.map_err(|error| Fault::from(&error.into_status())).inspect_err(rejected)?;
-        // The token alone is not proof: clients send it with every signed request. The secret is never sent in those.
+        // The session token alone does not prove a login, because clients send it with every signed request. Those
+        // requests never contain the secret.
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
         is_right.then_some(held.principal).ok_or_else(not_known).inspect_err(rejected)
     }
@@ -206,8 +207,8 @@ impl Attempts {
         }
     }
 
-    /// Marks a login token as used, and returns whether this was its first use. Tokens expire before they are
-    /// forgotten.
+    /// Records a login token as used, and returns whether this was its first use. The record is kept until after the
+    /// token has expired.
     fn use_up(&self, token: String, now_unix_ms: i64) -> bool {
         let (mut used, now) = (self.used.lock(), period(now_unix_ms));
         used.retain(|_, then| *then + REMEMBERED_PERIODS >= now);
@@ -215,7 +216,7 @@ impl Attempts {
     }
 }
 
-/// Used tokens are remembered for an hour. They are valid for only a minute or two, including clock skew.
+/// Used login tokens are remembered for an hour. A token is valid for only a minute or two, including clock skew.
 const REMEMBERED_PERIODS: i64 = 60;
 
 fn period(now_unix_ms: i64) -> i64 {

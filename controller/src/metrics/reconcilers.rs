@@ -1,4 +1,4 @@
-//! The leader's gauges of quarantined and failing keys, by reconciler.
+//! The leader's Prometheus gauges of how many resources are quarantined or failing in each reconciler.
 
 use berth_process::reconcile::Status;
 use prometheus_client::collector::Collector;

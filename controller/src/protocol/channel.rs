@@ -134,7 +134,8 @@ impl Channels {
     }
 }
 
-/// Returns the handshake request for a grant, and a future that opens the granted command or port.
+/// Returns the handshake request for the command or port that the session's token grants, and a future that opens that
+/// command or port.
 fn open(
     granted: Granted,
     opener: Opener,

@@ -1,5 +1,5 @@
-//! The wire protocols of AWS clients. Each converts a request into a protobuf message, and a protobuf response back.
-//! Everything in between is shared.
+//! The wire protocols of AWS clients. Each converts a request into a protobuf message, and a protobuf response into its
+//! own format. All protocols share the processing between those two steps.
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};

@@ -17,7 +17,8 @@ const PARTS: usize = 10;
 /// The parameters that select the operation and request a dry run. They are not fields of the request message.
 const HEAD: [&str; 3] = ["Action", "Version", "DryRun"];
 
-/// A node in the tree of dotted parameter names: the value of one name, and the longer names that start with it.
+/// A node in the tree of dotted parameter names. It holds the value of one name, such as `Filter.1`, and the names that
+/// extend it, such as `Filter.1.Name`.
 #[derive(Default)]
 struct Node {
     text: Option<String>,

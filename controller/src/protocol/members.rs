@@ -11,7 +11,8 @@ const TABLE: &str = include_str!("members.txt");
 #[derive(Clone, Debug)]
 pub(super) struct Absent {
     pub(super) name: &'static str,
-    /// The accepted values, which match Berth's behaviour anyway. With `None`, any value is accepted and ignored.
+    /// The values that are accepted because Berth already behaves as they request. With `None`, any value is accepted
+    /// and ignored.
     defaults: Option<Vec<&'static str>>,
 }
 
@@ -42,8 +43,8 @@ fn row(line: &'static str) -> Option<(&'static str, Vec<&'static str>, Absent)> 
 // === impl Absent ===
 
 impl Absent {
-    /// Returns whether `value` is acceptable for this unimplemented field: the field is ignored, or everything in the
-    /// value is empty, false or a default.
+    /// Returns whether `value` is acceptable for this unimplemented field. Any value is acceptable if the field is
+    /// ignored. Otherwise, everything in the value must be empty, false or a default.
     pub(super) fn accepts(&self, value: &Value) -> bool {
         let Some(defaults) = &self.defaults else { return true };
         match value {

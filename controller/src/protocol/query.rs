@@ -61,7 +61,7 @@ impl Dialect {
             (_, "MissingAuthenticationTokenException") => "MissingAuthenticationToken",
             (_, "UnknownOperationException") => "InvalidAction",
             (Self::Common, "MissingRequiredParameterException") => "MissingParameter",
-            // The suffix stays, because CloudWatch has a separate `ResourceNotFound` code for alarms.
+            // Keep the `Exception` suffix, because CloudWatch has a separate `ResourceNotFound` code for alarms.
             (Self::Common, "ResourceNotFoundException") => "ResourceNotFoundException",
             (_, other) => other.trim_end_matches("Exception").trim_end_matches("Fault"),
         }

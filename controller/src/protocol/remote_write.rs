@@ -28,8 +28,8 @@ use crate::region::Chosen;
 
 /// The conventional URL path of Prometheus remote write.
 pub(super) const PATH: &str = "/api/v1/write";
-/// The maximum number of labels of a series. Source, also of the length limits below: CloudWatch API, `Dimensions`,
-/// `MetricName`, `DimensionName` and `DimensionValue`.
+/// The maximum number of labels of a series. Source of this limit and the length limits below: CloudWatch API,
+/// `Dimensions`, `MetricName`, `DimensionName` and `DimensionValue`.
 const LABELS: usize = 30;
 const NAME_LENGTH: usize = 255;
 const VALUE_LENGTH: usize = 1_024;
@@ -188,7 +188,7 @@ fn metric(series: &Series) -> Result<MetricDatum, Fault> {
     Ok(MetricDatum { metric_name: Some(text(name, NAME_LENGTH)?), dimensions, ..MetricDatum::default() })
 }
 
-/// Prometheus allows control characters and CloudWatch does not, so a newline becomes `\n`.
+/// Escapes control characters, which Prometheus allows and CloudWatch does not. For example, a newline becomes `\n`.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for char in text.chars() {

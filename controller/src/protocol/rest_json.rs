@@ -1,4 +1,5 @@
-//! REST-JSON, which EventBridge Scheduler uses: fields in the path and the query, and the others in a JSON body.
+//! REST-JSON, which EventBridge Scheduler uses. Some request fields are in the path and the query string, and the
+//! others are in a JSON body.
 
 use http::StatusCode;
 use serde_json::{Map, Value, json};

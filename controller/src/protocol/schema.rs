@@ -45,8 +45,8 @@ pub(super) struct Message {
 pub(super) struct Member {
     pub(super) number: u32,
     pub(super) json_name: Box<str>,
-    /// The protobuf field name without underscores. For EC2, it is closer to the name in the SDKs than the wire name
-    /// is.
+    /// The protobuf field name without underscores. For EC2, this name resembles the SDKs' field name more closely than
+    /// the wire name does.
     plain_name: Box<str>,
     pub(super) many: Many,
     pub(super) shape: Shape,
@@ -59,9 +59,10 @@ pub(super) enum Many {
     One,
     /// A list that is omitted from JSON when it is empty.
     List,
-    /// A list that is written even when it is empty, because AWS does so and tools iterate over it without checking.
+    /// A list that is written even when it is empty. AWS does the same, and tools iterate over the list without
+    /// checking that it exists.
     ShownList,
-    /// An object with arbitrary keys, whose values have the field's shape.
+    /// A JSON object with arbitrary keys, whose values have the field's type.
     Map,
 }
 
@@ -181,12 +182,12 @@ impl Message {
             .or_else(in_schema)
     }
 
-    /// Finds a field that AWS has and the schema lacks, like [`Self::absent`], but ignoring case.
+    /// Finds an AWS field that Berth does not implement, like [`Self::absent`], but ignoring case.
     pub(super) fn absent_in_any_case(&self, name: &str) -> Option<&Absent> {
         self.absent.iter().find(|absent| absent.name.eq_ignore_ascii_case(name))
     }
 
-    /// Finds the field with this name that AWS has and the schema lacks.
+    /// Finds an AWS field that Berth does not implement, by its name.
     pub(super) fn absent(&self, name: &str) -> Option<&Absent> {
         self.absent.iter().find(|absent| absent.name == name)
     }

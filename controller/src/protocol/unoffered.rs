@@ -44,8 +44,8 @@ pub(super) async fn intercept(
 fn service(headers: &HeaderMap) -> Option<String> {
     let name = Authorization::of(headers).ok()?.service;
     let is_plain = name.len() <= NAME_LENGTH && name.bytes().all(|byte| byte.is_ascii_graphic());
-    // A request for a supported operation that is signed for another service passes through, so that it gets the more
-    // helpful signature error.
+    // If the operation is supported but the request is signed for another service, let it through. It then gets a
+    // signature error, which is more helpful.
     let target =
         headers.get("x-amz-target").and_then(|target| super::target::of_target(target.to_str().ok()?));
     // The Session Manager plugin signs its data channel for `ssmmessages`.

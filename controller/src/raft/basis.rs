@@ -22,10 +22,10 @@ use super::{ControllerId, OpenRaft};
 /// The precondition under which a leader may accept a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Accept only in this term. The command's view contains everything that this term's leader had committed at some
-    /// point after the write began.
+    /// Accept the command only in this term. At some point after the write began, the command's view contained
+    /// everything that this term's leader had committed.
     Term(u64),
-    /// Accept only if nothing newer than this revision, on which the command was validated, is committed.
+    /// Accept the command only if this revision, on which it was validated, is still the newest committed one.
     Revision(Revision),
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Lead {
     pub(super) id: ControllerId,
     pub(super) metrics: watch::Receiver<Metrics>,
     pub(super) commits: Commits,
-    /// The maximum time since a quorum last acknowledged the leader. Without a quorum, the client would never learn the
-    /// outcome of a write.
+    /// The leader accepts a write only if a quorum has acknowledged its leadership within this time. Without a quorum,
+    /// the client would never learn the outcome of the write.
     pub(super) silence_max: Duration,
 }
 
@@ -49,8 +49,8 @@ pub(super) struct Optimism {
     rejected: Arc<Mutex<Option<Instant>>>,
 }
 
-/// The flag bit that marks a revision in the term field of a forwarded proposal. An older release reads the value as a
-/// different term, and rejects the command.
+/// The flag bit which shows that the term field of a forwarded proposal holds a revision. An older Berth release reads
+/// the value as a different term, and rejects the command.
 const REVISION: u64 = 1 << 63;
 
 // === impl Condition ===
@@ -106,8 +106,8 @@ impl Optimism {
     }
 
     /// Returns whether the local `view` is probably current: this follower has applied its whole log and has recently
-    /// heard from the leader. The second check matters because a proposal to a failed leader has an unknown outcome,
-    /// whereas a query to it can be retried.
+    /// heard from the leader. The second check matters if the leader has failed. A proposal to that leader would have
+    /// an unknown outcome, whereas a query can be retried.
     pub(super) async fn trusts(&self, view: &View) -> bool {
         if self.rejected.lock().is_some_and(|at| at.elapsed() < self.heartbeat) {
             return false;
@@ -121,15 +121,15 @@ impl Optimism {
         if !is_quiet {
             return false;
         }
-        // openraft sends a heartbeat every one and a half intervals.
+        // openraft sends a heartbeat every 1.5 times the configured heartbeat interval.
         let recent = self.heartbeat * 2;
         let heard =
             tokio::time::timeout(recent, self.raft.with_raft_state(|state| state.vote_last_modified()));
         matches!(heard.await, Ok(Ok(Some(at))) if at.elapsed() < recent)
     }
 
-    /// Records that the leader rejected a stale view. Other clients are writing, so the next optimistic attempts would
-    /// fail too.
+    /// Records that the leader rejected a command because its view was stale. Other clients are writing, so the next
+    /// writes that are validated on the local view would fail too.
     pub(super) fn note_rejection(&self) {
         *self.rejected.lock() = Some(Instant::now());
     }

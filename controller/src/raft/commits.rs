@@ -1,7 +1,8 @@
 //! Tracks the durable commit index, and decides when followers are notified of it.
 //!
 //! openraft counts a leader's entries before they are synced ([`super::overlap`]), so its own commit index may briefly
-//! be ahead of the disks. The index in this module never is, and followers are never sent a newer one.
+//! be ahead of the disks. The index in this module covers only synced entries, and followers are never sent a higher
+//! index.
 
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use tokio::sync::watch;
 
 use super::{LogId, Vote};
 
-/// The durable commit index and the demand for commit notices. Clones share the state.
+/// The durable commit index, and how urgently followers need to be notified of it. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct Commits {
     committed: watch::Sender<Option<LogId>>,
     demand: watch::Sender<Demand>,
 }
 
-/// The log indexes whose advance ends the delay of a commit notice.
+/// Two log indexes that can end the delay before a follower is notified of a commit. The delay ends when either
+/// advances.
 #[derive(Clone, Copy, Default)]
 struct Demand {
     /// The newest entry that this controller appended as the leader.
@@ -25,7 +27,8 @@ struct Demand {
     awaited: u64,
 }
 
-/// The delay of a commit notice that no request waits for, so that the next log entry can carry the notice instead.
+/// How long the leader delays notifying a follower of a commit, so that the next log entry can carry the notice. There
+/// is no delay if a request waits for the commit.
 const NOTICE_DELAY: Duration = Duration::from_millis(1);
 
 // === impl Commits ===

@@ -22,7 +22,8 @@ enum Step {
     Nothing,
 }
 
-/// The interval between checks of the log's size. At 100 MB per second, the log exceeds its limits by less than half.
+/// The interval between checks of the log's size. Even when written at 100 MB per second, the log exceeds its limits by
+/// less than half between two checks.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Periodically triggers snapshots and purges, so that at most about `bytes` of log are newer than the snapshot. Runs

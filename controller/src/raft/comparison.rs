@@ -17,7 +17,7 @@ use super::membership::Member;
 use super::peers::{Peers, request_for};
 use super::{Consensus, ControllerId};
 
-/// Another controller's response to a greeting, with its measured clock skew.
+/// Another controller's response to a `Greet` RPC, with its measured clock skew.
 #[derive(Clone, Debug)]
 pub(super) struct Witness {
     pub(super) is_voter: bool,
@@ -74,8 +74,8 @@ impl Consensus {
         }
     }
 
-    /// Greets the other controllers and returns their responses. A controller whose host clock and cluster clock are
-    /// both too far off rejects the token, and is omitted.
+    /// Sends a `Greet` RPC to the other controllers and returns their responses. A controller is omitted if it rejects
+    /// the token, which happens when both its host clock and its cluster clock are too far from this host's clock.
     pub(super) async fn ask_witnesses(&self, witnesses: &Peers) -> Vec<Witness> {
         let host = self.bounded().host();
         let others = self.members().into_iter().filter(|member| member.id != self.id());
@@ -84,7 +84,8 @@ impl Consensus {
             // A greeting without a controller id does not announce an address.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
             let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
-            // An older version does not report its time. It accepted the token, so its clock roughly agrees with ours.
+            // An older Berth release does not report its time. It accepted the token, so its clock roughly agrees with
+            // ours.
             let (after, theirs) = (host.unix_ms().max(before), response.host_clock_ms.unwrap_or(before));
             let skew_ms = theirs.saturating_sub(theirs.clamp(before, after));
             Some(Witness { is_voter: member.voter, skew_ms, response })

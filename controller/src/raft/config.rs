@@ -19,8 +19,8 @@ pub struct Config {
     /// The leader's heartbeat interval. It is also how long a message with log entries may take before it is resent.
     pub heartbeat: NonZeroDuration,
     /// The minimum election timeout. Each controller picks a random timeout between the minimum and the maximum. It
-    /// starts an election after twice that timeout without contact from the leader, and during the first half it also
-    /// rejects other candidates.
+    /// starts an election after twice that timeout without contact from the leader. During the first half of that wait,
+    /// it also rejects other candidates.
     pub election_timeout_min: NonZeroDuration,
     /// The upper bound of the randomly chosen election timeout.
     pub election_timeout_max: NonZeroDuration,
@@ -28,7 +28,8 @@ pub struct Config {
     pub snapshot_every_entries: u64,
     /// The log size in MiB that triggers a snapshot, if it is reached before `snapshot_every_entries`.
     pub snapshot_every_mib: u64,
-    /// The number of log entries retained although a snapshot covers them, for followers that are slightly behind.
+    /// The number of log entries that are retained after a snapshot covers them, for followers that are slightly
+    /// behind.
     pub keep_entries: u64,
     /// The timeout for sending and installing the last chunk of a snapshot.
     pub install_snapshot_timeout: NonZeroDuration,
@@ -121,7 +122,7 @@ impl Config {
             cluster_name: "berth".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: election_timeout,
-            // openraft picks from a half-open range, so this leaves exactly one value.
+            // openraft picks the election timeout from a half-open range, so this range leaves it exactly one value.
             election_timeout_max: election_timeout + 1,
             install_snapshot_timeout: millis(self.install_snapshot_timeout),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),

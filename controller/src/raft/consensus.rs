@@ -72,7 +72,8 @@ pub struct Setup {
     pub shutdown: Shutdown,
 }
 
-/// What a controller's configuration says about its cluster, before the data directory is read.
+/// The settings that identify this controller's Raft cluster and how to enter it. They are known before the data
+/// directory is read.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     /// The expected cluster id. If it is empty, the stored id is not checked.
@@ -114,7 +115,7 @@ struct Inner {
     address: String,
     config: Config,
     bounded: Bounded,
-    /// The clock that `bounded` provides: the host's clock without its jumps.
+    /// The host's clock with its jumps filtered out, as provided by `bounded`.
     clock: Clock,
     findings: Findings,
     /// The source of command timestamps.
@@ -264,8 +265,8 @@ impl Consensus {
         Some((view, Condition::Term(term)))
     }
 
-    /// Returns the local view and a condition for a write without querying the leader, unlike `basis`. Returns `None`
-    /// unless this is a follower whose view is probably current.
+    /// Returns the local view to validate a write on, and the condition for its command. Unlike [`Self::basis`], this
+    /// does not query the leader. Returns `None` unless this is a follower whose view is probably current.
     pub async fn local_basis(&self) -> Option<(View, Condition)> {
         let view = self.view();
         let condition = Condition::Revision(view.revision());
@@ -303,9 +304,9 @@ impl Consensus {
         }
     }
 
-    /// Stops Raft and releases its files. Acknowledged writes are durable without this call. The background tasks end
-    /// here and not with their shutdown scope, because calls in flight at shutdown still need them: let the calls
-    /// finish, call `stop`, and only then drain the scope.
+    /// Stops Raft and releases its files. Acknowledged writes are durable without this call. This call also ends the
+    /// background tasks. They outlive the start of shutdown, because calls in flight still need them. So let the calls
+    /// finish, call `stop`, and only then drain the shutdown scope.
     pub async fn stop(&self) {
         self.0.stopping.cancel();
         if let Err(error) = self.0.raft.shutdown().await {

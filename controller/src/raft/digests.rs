@@ -1,8 +1,8 @@
 //! Detects diverged replicas by comparing digests of their states.
 //!
-//! A checkpoint is the state after an entry that moves the state's newest timestamp into another period. This depends
-//! only on the log, so all controllers choose the same revisions without coordination. Nothing is repaired, because it
-//! is unknown which state is correct.
+//! Digests are taken at checkpoints. Time is divided into fixed periods, and a checkpoint is the state after an entry
+//! that moves the state's newest timestamp into another period. That depends only on the log, so all controllers choose
+//! the same revisions without coordination. Nothing is repaired, because it is unknown which state is correct.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -37,12 +37,14 @@ struct Shared {
     differs: Mutex<BTreeMap<ControllerId, bool>>,
 }
 
-/// Returns whether an entry that moved the state's newest timestamp from `before` to `after` produces a checkpoint.
+/// Returns whether a state digest is due after an entry that moved the state's newest timestamp from `before` to
+/// `after`.
 pub(super) fn is_checkpoint(before: Timestamp, after: Timestamp) -> bool {
     before.unix_ms() / PERIOD_MS != after.unix_ms() / PERIOD_MS
 }
 
-/// Returns the version that digests are tagged with, because another version may serialise the same state differently.
+/// Returns the Berth version that digests are tagged with, because another version may serialise the same state
+/// differently.
 pub(super) fn version() -> String {
     format!("{}/{}", env!("CARGO_PKG_VERSION"), level::KNOWN)
 }

@@ -24,8 +24,8 @@ const DIR: &str = "raft";
 /// followers that are far behind.
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// How long to wait for the previous process to release the database lock. The supervisor may start us before that
-/// process has fully exited, and sled's threads briefly outlive the database.
+/// How long to wait for the previous process to release the database lock. The supervisor may start this process before
+/// the previous one has fully exited, and sled's threads briefly outlive the database.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(10);
 

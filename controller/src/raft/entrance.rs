@@ -85,11 +85,12 @@ enum Verdict {
 /// The subdirectory for quarantined data. Each quarantine replaces the previous one.
 pub(super) const ASIDE: &str = "set-aside";
 
-/// All files and directories of consensus, in a crash-safe order of removal: after each step, the remainder is either
-/// complete or rejected at startup.
+/// All of Raft's files and directories, in a crash-safe order of removal. After each removal, the remaining data is
+/// either complete or rejected at startup.
 pub(super) const KEPT: [&str; 4] = ["snapshots", log_store::SYNCED, standing::FILE, "raft"];
 
-/// The intervals at which a waiting startup polls the other controllers, and logs a warning.
+/// The interval at which a controller that waits at startup polls the other controllers, and the interval at which it
+/// logs a warning.
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
@@ -199,7 +200,7 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
         };
     }
     let Some(leader) = leader else {
-        // Older versions do not set `has_cluster`, and show that they are in a cluster only by naming its leader.
+        // Older Berth releases do not set `has_cluster`, and show that they are in a cluster only by naming its leader.
         let member = heard.iter().find(|one| one.answer.has_cluster || one.answer.leader_id != 0);
         return match member.filter(|_| own.may_bootstrap()) {
             Some(member) => Verdict::Wait(format!(
@@ -270,7 +271,7 @@ pub(super) fn move_if_there(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates `dir` and restricts it to its owner, because it contains sealed secrets and hashed keys.
+/// Creates `dir` and restricts it to its owner, because it contains encrypted secrets and hashed keys.
 fn keep_to_owner(dir: &Path) -> Result<(), StartError> {
     let failed = |source| StartError::from(DiskError::Open { path: dir.to_owned(), source });
     fs::create_dir_all(dir).map_err(failed)?;

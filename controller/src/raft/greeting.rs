@@ -40,7 +40,8 @@ pub(super) struct Superseded {
 
 /// The timeout of a greeting. An address without a listener fails immediately.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The timeout of a greeting before a bootstrap. It delays the first start of a cluster whose other hosts drop packets.
+/// The timeout of a greeting before a bootstrap. If the other hosts drop packets, the first start of a cluster is
+/// delayed by this long.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The initial delay between attempts to find the other controllers.
@@ -55,8 +56,8 @@ pub(super) async fn greet(peers: &Peers, request: &GreetRequest, addresses: BTre
     greet_within(PATIENCE, peers, request, addresses).await
 }
 
-/// Greets like `greet`, but with a longer timeout. A controller that bootstraps a new cluster if it finds none must not
-/// mistake a slow controller for an absent one.
+/// Sends greetings like `greet`, but with a longer timeout. A bootstrapping controller creates a new cluster if it
+/// finds none, so it must not mistake a slow controller for an absent one.
 pub(super) async fn greet_before_bootstrap(
     peers: &Peers,
     request: &GreetRequest,
@@ -93,7 +94,8 @@ async fn greet_each(
     join_all(greetings).await.into_iter().flatten().collect()
 }
 
-/// Returns the response of the leader with the newest generation, ignoring leaders older than `generation`.
+/// Returns the response of the leader with the highest generation (number of cluster recoveries). Leaders below
+/// `generation` are ignored.
 pub(super) fn leading(heard: &[Heard], generation: u64) -> Option<&Heard> {
     let leads = |one: &&Heard| {
         one.answer.leader_id == one.answer.controller_id && one.answer.generation >= generation
@@ -113,7 +115,8 @@ impl Consensus {
             self.peers().found(id, &request.address);
         }
         let leadership = self.leadership().borrow().clone();
-        // A leader without contact to a quorum may have been replaced long ago, so it does not name itself.
+        // A leader without contact to a quorum may have been replaced long ago, so it does not report itself as the
+        // leader.
         let leader = leadership.leader.filter(|leader| leader.id != self.id() || leadership.is_leader);
         let replicated = metrics.replication.filter(|_| metrics.state == ServerState::Leader);
         GreetResponse {
@@ -134,7 +137,7 @@ impl Consensus {
         }
     }
 
-    /// Builds this controller's greeting: its id, address and generation.
+    /// Builds this controller's greeting: its id, address and generation (number of cluster recoveries).
     pub(super) fn greeting(&self) -> GreetRequest {
         GreetRequest {
             controller_id: self.id().get(),
@@ -143,8 +146,8 @@ impl Consensus {
         }
     }
 
-    /// Maintains contact with the other controllers: announces this controller's address if they have an outdated one,
-    /// searches for them while there is no leader, and returns an error if the cluster was recovered without this
+    /// Maintains contact with the other controllers. It announces this controller's address if they have an outdated
+    /// one, and searches for them while there is no leader. Returns an error if the cluster was recovered without this
     /// controller.
     pub(super) async fn keep_in_touch(self) -> Result<(), Superseded> {
         let mut backoff = Backoff::new(BACKOFF_BASE, BACKOFF_CAP, self.entropy().clone());

@@ -62,8 +62,8 @@ pub(super) async fn follow(
         }
         leadership.send_if_modified(|before| update(before, now.clone()));
         if is_steady {
-            // The full metrics change several times per write, so wait on the server metrics instead. The timeout
-            // catches a lost quorum, the only relevant change that they do not show.
+            // openraft's full metrics change several times per write, so wait on its server metrics instead. Those show
+            // every relevant change except a lost quorum, which the timeout catches.
             let _ = tokio::time::timeout(config.heartbeat.get(), server.changed()).await;
         }
         // Cancel-safe. An error means that openraft has stopped. Unless it panicked, it reports the reason in its

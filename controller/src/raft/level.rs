@@ -23,7 +23,7 @@ impl Consensus {
         let mut leadership = self.leadership();
         // An error means that this controller is stopping.
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            // A new leader may not have applied the entry that raised the level yet, so read linearizably.
+            // A new leader may not have applied the entry that raised the feature level yet, so read linearizably.
             if self.linearize().await.is_ok() {
                 if self.view().level() >= level::KNOWN {
                     return;
@@ -35,7 +35,7 @@ impl Consensus {
     }
 
     async fn raise_if_known(&self) {
-        // Hold the lock so that no controller joins while the level is raised.
+        // Hold the lock so that no controller joins while the feature level is being raised.
         let _alone = self.changing_members().lock().await;
         let others: BTreeMap<ControllerId, String> = self
             .members()

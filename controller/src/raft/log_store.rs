@@ -207,7 +207,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Returns the stored commit hint. It is ignored if it reached the disk without the entry that it refers to.
+    /// Returns the last known commit index from the disk. The index is ignored if it was stored without the entry that
+    /// it refers to.
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
         let committed = self.writer.committed();
         let last = self.tail.lock().last();
@@ -306,8 +307,8 @@ fn read_log_id(log: &sled::Tree, index: u64) -> Result<Option<LogId>, DiskError>
     Ok(stored::read(log, index..index + 1, usize::MAX)?.first().map(|(entry, _bytes)| entry.log_id))
 }
 
-/// Scans the log after `cut`, and returns the index of the newest complete entry and the log's footprint. An incomplete
-/// last entry was never synced, and so never acknowledged, and is dropped. A gap anywhere else is corruption.
+/// Scans the log after `cut`, and returns the index of the newest complete entry and the log's size estimates. An
+/// incomplete last entry is dropped: it was never synced, and so never acknowledged. A gap anywhere else is corruption.
 fn drop_torn_entry(log: &sled::Tree, cut: Option<LogId>) -> Result<(Option<u64>, Footprint), DiskError> {
     let first = cut.map_or(0, |cut| cut.index + 1);
     let mut whole = None;

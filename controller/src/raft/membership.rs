@@ -229,8 +229,8 @@ impl Consensus {
         self.numbered_members().1
     }
 
-    /// Returns the members and a version number that increases with each membership change. It is 0 before the first
-    /// membership exists.
+    /// Returns the members, and a version number that increases with each membership change. The number is 0 before the
+    /// first membership exists.
     pub fn numbered_members(&self) -> (u64, Vec<Member>) {
         let metrics = self.raft().metrics().borrow().clone();
         let number = metrics.membership_config.log_id().map_or(0, |decided| decided.index + 1);
@@ -257,8 +257,8 @@ impl Consensus {
         (number, membership.nodes().map(member).collect())
     }
 
-    /// Returns the other members registered at `address`. A controller that lost its disk rejoins with a new id, and
-    /// its old id is dead because `id` responds at that address.
+    /// Returns the members other than `id` that are registered at `address`. A controller that lost its disk rejoins
+    /// with a new id. Its old id must be dead, because `id` now responds at that address.
     fn former(&self, id: ControllerId, address: &str) -> BTreeSet<ControllerId> {
         let membership = self.membership();
         let others = membership.nodes().filter(|(other, place)| **other != id && place.addr == address);

@@ -37,7 +37,7 @@ struct Log {
     vote: Option<Vote>,
     committed: Option<LogId>,
     cut: Option<LogId>,
-    /// The last entry index and the commit hint that would survive a power failure.
+    /// The index of the last entry and the last known commit index, as they would be after a power failure.
     synced: (Option<u64>, Option<LogId>),
 }
 
@@ -76,7 +76,8 @@ impl MemoryDisk {
         log.committed = committed;
     }
 
-    /// Changes the commands in the log without a trace, so that a replay gives another state. Its controller must have been stopped.
+    /// Silently changes the commands in the log, so that a replay gives a different state. The disk's controller must
+    /// already be stopped.
     pub fn tamper(&self, change: impl Fn(&mut [u8])) {
         for entry in self.log.lock().entries.values_mut() {
             if let EntryPayload::Normal(proposal) = &mut entry.payload {

@@ -53,7 +53,7 @@ pub(super) struct Connection {
     entropy: Entropy,
     commits: Commits,
     exchange: Exchange,
-    /// The commit index that the last message sent to the target.
+    /// The commit index in the last message that was sent to the target.
     announced: Option<LogId>,
     /// Whether the last message carried entries and was accepted. Never true on a connection that only confirms
     /// leadership for reads.
@@ -128,7 +128,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         }
         let permit = self.commits.permit(&request.vote, request.leader_commit);
         if tokio::time::timeout_at(began + timeout, permit).await.is_err() {
-            // The delay is on this controller's disk, so the follower is not marked as unreachable.
+            // This controller's own disk caused the delay, so the follower is not marked as unreachable.
             let action = RPCTypes::AppendEntries;
             return Err(RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout }));
         }
@@ -233,8 +233,8 @@ fn patience(limit: Duration) -> Duration {
     limit.mul_f64(0.95)
 }
 
-/// Wraps an error as `Unreachable`, the only failure after which openraft backs off. After any other it retries
-/// immediately, which would spin on a peer that rejects calls quickly.
+/// Wraps an error as `Unreachable`, the only failure after which openraft backs off. After any other failure, openraft
+/// retries immediately, and would spin on a peer that rejects calls quickly.
 fn unreachable<E: std::error::Error>(error: &(impl std::error::Error + 'static)) -> Failure<E> {
     RPCError::Unreachable(Unreachable::new(error))
 }

@@ -38,14 +38,14 @@ pub(super) struct Overlapped<L> {
     commits: Commits,
     /// Whether the newest vote makes this controller the leader. openraft saves a vote before it appends under it.
     leads: bool,
-    /// The pending syncs of appends that were reported early, each with its first index. The limit on entries in flight
-    /// bounds their number.
+    /// The pending syncs of appends that were already reported to openraft as flushed, each with its first index. The
+    /// limit on entries in flight bounds their number.
     unsynced: VecDeque<(u64, Syncing)>,
 }
 
-/// Controls when a controller that was the leader before its restart starts an election. A single voter does so
-/// immediately. Otherwise elections are disabled, and the result `true` tells the caller to enable them later: a
-/// candidate's short timeout would depose a new leader that has not contacted it yet.
+/// Controls when a controller that was the leader before its restart starts an election. A single voter starts one
+/// immediately. With several voters, this disables elections and returns `true`, and the caller must enable them later.
+/// Otherwise, this controller's short timeout as a candidate would depose a new leader that has not contacted it yet.
 pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool {
     let voters = raft.with_raft_state(move |state| {
         let has_led = state.vote_ref().leader_id.node_id == id;
@@ -76,7 +76,8 @@ impl<L: Log> Overlapped<L> {
         Ok(())
     }
 
-    /// Returns the form of `vote` that survives a restart: this controller's own leader vote becomes a candidate's.
+    /// Returns `vote` as it is restored after a restart. If the vote makes this controller the leader, it is downgraded
+    /// to a candidate's vote.
     fn durable(&self, vote: Vote) -> Vote {
         Vote { committed: vote.committed && vote.leader_id.node_id != self.id, ..vote }
     }
@@ -109,7 +110,8 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
         self.log.save_vote(&vote).await
     }
 
-    /// Reads the stored vote, and downgrades this controller's own leader vote, which older releases stored unchanged.
+    /// Reads the stored vote. If it makes this controller the leader, it is downgraded to a candidate's vote, because
+    /// older Berth releases stored such votes unchanged.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         Ok(self.log.read_vote().await?.map(|vote| self.durable(vote)))
     }

@@ -54,7 +54,7 @@ struct Contact {
 }
 
 /// The metadata key for the id of the controller that a message is intended for. Another controller may take over an
-/// address, and the leader must not count its responses as those of the previous one.
+/// address, and the leader must not attribute the new controller's responses to the previous one.
 pub(super) const FOR: &str = "berth-controller";
 
 /// The metadata key that marks a rejected proposal whose command is certainly not in any log, and never will be.
@@ -145,7 +145,8 @@ impl Peers {
     /// the failures have lasted for `silence_max`.
     pub(super) fn not_heard(&self, id: ControllerId, error: &dyn Display) {
         let mut state = self.state.lock();
-        // A recently announced address stays, because the failed call may have gone to the previous one.
+        // Keep a recently announced address, because the failed call may have gone to the controller's previous
+        // address.
         if state.places.get(&id).is_some_and(|(_place, told)| told.elapsed() > self.silence_max) {
             state.places.remove(&id);
         }

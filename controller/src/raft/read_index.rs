@@ -1,11 +1,11 @@
-//! The read index that a linearizable read must wait for. Concurrent reads share one round.
+//! The read index that a linearizable read must wait for. Concurrent reads share one round (one query for the index).
 //!
 //! A read must see every write that was acknowledged before it began. The leader knows the newest such write, and
 //! confirms with a quorum that it is still the leader. A follower queries the leader. Reads that arrive during a round
 //! wait for the next one, because a round only serves reads that began before it.
 //!
-//! The index for validating a write needs no quorum: if the leader was replaced, no entry of its term can result from
-//! it.
+//! The index for validating a write needs no quorum. The write may be committed only in the leader's term, which cannot
+//! happen if the leader was replaced.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::limits::READS_IN_FLIGHT;
 #[derive(Clone)]
 pub(super) struct ReadIndex(mpsc::Sender<Waiter>);
 
-/// The reason why a read index round failed. A read may wait for the next round.
+/// The reason why a query for the read index failed. A read may wait for the next query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RoundError {
     #[error("there is no leader")]
@@ -39,21 +39,21 @@ pub(super) enum RoundError {
     Overloaded,
 }
 
-/// The result of a read index round.
+/// The result of a query for the read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Index {
     pub(super) revision: Revision,
-    /// The only term in which a write that is validated at this revision may be committed. `None` if a quorum confirmed
-    /// the index.
+    /// A write that is validated at this revision may be committed only in this term. `None` if a quorum confirmed the
+    /// index.
     pub(super) term: Option<u64>,
 }
 
 pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 
-/// The task that performs read index rounds.
+/// The task that queries the read index for the waiting reads.
 #[derive(Clone)]
 pub(super) struct Rounds {
-    /// Whether the rounds serve the validation of writes instead of reads.
+    /// Whether the index is queried for validating writes instead of for reads.
     pub(super) is_for_changes: bool,
     pub(super) lead: Lead,
     pub(super) raft: Raft<TypeConfig>,
@@ -72,7 +72,7 @@ pub(super) fn channel() -> (ReadIndex, mpsc::Receiver<Waiter>) {
 // === impl ReadIndex ===
 
 impl ReadIndex {
-    /// Returns the index to wait for, from a round that starts after this call.
+    /// Returns the index to wait for, from a read index query that starts after this call.
     pub(super) async fn get(&self) -> Result<Index, RoundError> {
         let (waiter, answered) = oneshot::channel();
         self.0.try_send(waiter).map_err(|error| match error {
@@ -86,7 +86,7 @@ impl ReadIndex {
 // === impl Rounds ===
 
 impl Rounds {
-    /// Performs rounds for the waiting requests, until the last [`ReadIndex`] is dropped.
+    /// Queries the read index for each batch of waiting requests, until the last [`ReadIndex`] is dropped.
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
         let mut waiting = Vec::new();
         while waiters.recv_many(&mut waiting, READS_IN_FLIGHT).await > 0 {

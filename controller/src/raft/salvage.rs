@@ -90,20 +90,20 @@ impl Salvage {
     }
 }
 
-/// The factor from Unix milliseconds to the revision after a recovery. It exceeds any cluster's commit rate, and is
-/// small enough for revisions to stay exact as JSON numbers.
+/// After a recovery, the revision is the Unix time in milliseconds multiplied by this factor. The factor exceeds any
+/// cluster's commit rate, and is small enough for revisions to stay exact as JSON numbers.
 const REVISIONS_PER_MS: u64 = 1_000;
 
-/// How far a recovery advances the revision if the clock is wrong. It exceeds what a cluster commits between its last
-/// backup and its loss.
+/// How far a recovery advances the revision if the clock is wrong. No cluster commits this many entries between its
+/// last backup and its loss.
 const REVISIONS_SKIPPED: u64 = 10_000_000_000;
 
 /// The names of the new data directory while it is being built, and once it is complete.
 const DRAFT: &str = "recovery.tmp";
 const COMPLETE: &str = "recovery";
 
-/// The marker file that records a completed recovery, so that a flag left in place does not repeat it. A start without
-/// the flag deletes the marker.
+/// The marker file that records a completed recovery, so that a recovery flag left on the command line does not repeat
+/// it. A start without the flag deletes the marker.
 pub(super) const DONE: &str = "recovered";
 
 /// Recovers the cluster from `source`. Does nothing if that recovery already ran, or if a backup is given to a
@@ -120,7 +120,7 @@ pub(super) async fn run(
         source => source,
     };
     let done = fs::read_to_string(dir.join(DONE)).unwrap_or_default();
-    // Markers written by older releases start with `revision` and do not name the flag.
+    // Recovery marker files of older Berth releases start with `revision`, and do not name the command-line flag.
     if done.starts_with(source.flag()) || done.starts_with("revision") {
         info!(
             flag = source.flag(),
@@ -217,7 +217,7 @@ async fn what_is_left(dir: &Path, setup: &Setup) -> Result<Installation, StartEr
     Ok(state)
 }
 
-/// Reads a backup, and returns its state and its cluster's generation.
+/// Reads a backup, and returns its state and its cluster's generation (number of recoveries).
 fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(Installation, u64), StartError> {
     let unreadable = |source| SalvageError::Unreadable { path: file.to_owned(), source };
     let input = io::BufReader::new(fs::File::open(file).map_err(unreadable)?);
@@ -288,8 +288,8 @@ async fn make(
         .map_err(failed)
 }
 
-/// Returns a revision that no agent has seen. It is derived from the clock, because a backup does not record earlier
-/// restores from it.
+/// Returns a revision that no agent has seen. It is derived from the clock, because the same backup may have been
+/// restored before, and does not record that.
 fn next_revision(state: &Installation, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
     let skipped = state.revision() + REVISIONS_SKIPPED;

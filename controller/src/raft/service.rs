@@ -81,7 +81,7 @@ impl PeerService {
         self.open_at(request, &[self.consensus.clock()])
     }
 
-    /// Like [`Self::open`], but the token only has to be valid by one of `clocks`.
+    /// Checks a request like [`Self::open`], but accepts a token that is valid at the time of any one of `clocks`.
     fn open_at<T>(&self, request: Request<T>, clocks: &[&Clock]) -> Result<T, Status> {
         self.authenticate(&request, clocks)?;
         if let Some(meant) = request.metadata().get(FOR)
@@ -275,8 +275,9 @@ impl Peers for PeerService {
     }
 
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        // Greetings decide whether a clock jump is right, so the jumped time is accepted here. No other call may accept it:
-        // a controller that started with the same wrong time could then vote, and write that time to the log.
+        // Greetings decide whether a jump of the host's clock is right, so accept tokens that match the clock after the
+        // jump. No other call may accept them: a controller that started with the same wrong time could then vote, and
+        // write that time to the log.
         let message = self.open_at(request, &[self.consensus.clock(), self.consensus.bounded().host()])?;
         Ok(Response::new(self.consensus.greeted(&message)))
     }

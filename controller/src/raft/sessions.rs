@@ -74,7 +74,7 @@ pub trait Sessions: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Receives full proxy reports, which are used below feature level 17.
+    /// Receives full proxy reports, which are used while the installation's feature level is below 17.
     fn hear_proxies(&self, _reports: Vec<traffic::Report>) {}
 
     /// Returns the target health of a target group, or of all groups if the ARN is empty.

@@ -37,7 +37,8 @@ pub(super) struct Submission {
     /// Whether a follower forwarded the command and waits for it.
     is_forwarded: bool,
     answer: oneshot::Sender<Answer>,
-    /// The admission permit. It is released only when the outcome is known, even if the proposer has stopped waiting.
+    /// The permit that counts this proposal as in flight. It is released only when the outcome is known, even if the
+    /// proposer has stopped waiting.
     _admitted: Admitted,
 }
 

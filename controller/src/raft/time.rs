@@ -1,8 +1,10 @@
-//! Decides when a jump of the host's clock becomes cluster time, and persists expiry time across restarts.
+//! Decides when a jump of the host's clock becomes cluster time. Also persists expiry time, the clock for age-based
+//! deletions, across restarts.
 //!
-//! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped: its
-//! clock was corrected, or it was suspended. If a majority has jumped together, which includes a single controller, the
-//! jump cannot be verified, and it is followed after a delay. Any other jump is never followed.
+//! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped. That
+//! happens when its clock was corrected, or its host was suspended. If a majority has jumped together, the jump cannot
+//! be verified, and it is followed after a delay. This includes a cluster of one controller. Any other jump is never
+//! followed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,14 +19,14 @@ use super::Consensus;
 use super::comparison::Witness;
 use super::peers::Peers;
 
-/// How long a clock jump must last to be followed if no steady clock confirms it. A time daemon corrects most errors
-/// sooner.
+/// How long a clock jump must last before it is followed, if no controller with a steady clock confirms it. A time
+/// daemon corrects most errors within this time.
 const UNCONFIRMED_DELAY: Duration = Duration::from_secs(300);
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The file in the data directory that stores expiry time. Its write interval, `EXPIRY_PERIOD`, is well below a long
-/// clock jump.
+/// The file in the data directory that stores expiry time, the clock for age-based deletions. It is written every
+/// `EXPIRY_PERIOD`, which is much shorter than a long clock jump.
 const EXPIRY_FILE: &str = "expiry-time.json";
 const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
 
@@ -73,7 +75,8 @@ impl Consensus {
         }
     }
 
-    /// Resumes expiry time from the stored value or, if there is none, from the newest timestamp in the state.
+    /// Resumes the clock for age-based deletions from its stored value or, if there is none, from the newest timestamp
+    /// in the state.
     pub(super) fn resume_expiry_time(&self) {
         let newest = Expiry { unix_ms: self.view().newest().unix_ms(), hold_ms: 0 };
         let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
@@ -87,7 +90,7 @@ impl Consensus {
         }
     }
 
-    /// Writes expiry time to disk periodically, until the future is dropped.
+    /// Writes the time of the clock for age-based deletions to disk periodically, until the future is dropped.
     pub(super) async fn store_expiry_time(self) {
         while let Some(directory) = self.data_dir().map(Path::to_owned) {
             let expiry = self.bounded().expiry();
@@ -103,8 +106,8 @@ impl Consensus {
 
 /// Returns whether to follow a clock jump, given how long it has lasted and the clocks of the other controllers.
 fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[Witness]) -> bool {
-    // Clocks always differ slightly, so another controller agrees if its clock is nearer to the new time than to the
-    // old.
+    // Clocks always differ slightly. So another controller counts as agreeing if its clock is nearer to this host's
+    // time after the jump than to the time before it.
     let agrees = |one: &&Witness| one.is_voter && one.skew_ms.unsigned_abs() < jump_ms.unsigned_abs() / 2;
     let agreeing = heard.iter().filter(agrees);
     let steady = agreeing.clone().filter(|one| !one.response.has_clock_jumped).count();
@@ -139,7 +142,8 @@ mod tests {
         };
         let (agrees, jumped, disagrees) = (witness(900, false), witness(0, true), witness(-JUMP, false));
         let learner = Witness { is_voter: false, ..agrees.clone() };
-        // Each row: the number of voters, the witnesses, and whether the jump is followed at once and after the delay.
+        // Each row: the number of voters, the other controllers' clocks, whether the jump is followed at once, and
+        // whether it is followed after the delay.
         let rows = [
             (0, vec![], (true, true)),
             (1, vec![], (false, true)),

@@ -43,7 +43,7 @@ impl VoteStore {
         self.get(CUT, "purged entry")
     }
 
-    /// Replaces the vote. As with `put_committed` and `put_cut`, the change is not durable before the next sync.
+    /// Replaces the stored vote. As with `put_committed` and `put_cut`, the change is not durable before the next sync.
     pub(super) fn put_vote(&self, vote: &Vote) -> sled::Result<()> {
         self.put(VOTE, vote)
     }
@@ -61,13 +61,14 @@ impl VoteStore {
         self.put(CUT, cut)
     }
 
-    /// Returns the generation of the [journal](super::log_store) that holds the changes that sled may not have synced.
+    /// Returns the current generation of the [journal](super::log_store). Its records hold the changes that sled may
+    /// not have synced.
     pub(super) fn generation(&self) -> Result<u64, DiskError> {
         Ok(self.get(GENERATION, "generation of the journal")?.unwrap_or_default())
     }
 
-    /// Increments the journal generation and returns the new one. After the next sync, sled has all changes of the old
-    /// one.
+    /// Increments the journal generation and returns the new number. After the next sync, sled has all changes of the
+    /// previous generation.
     pub(super) fn next_generation(&self) -> Result<u64, DiskError> {
         let next = self.generation()? + 1;
         self.put(GENERATION, &next).map_err(DiskError::write)?;

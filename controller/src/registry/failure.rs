@@ -136,7 +136,7 @@ impl Code {
             Self::NoSuchEndpoint => (StatusCode::NOT_FOUND, "UNSUPPORTED"),
             Self::PaginationInvalid => (StatusCode::BAD_REQUEST, "PAGINATION_NUMBER_INVALID"),
             Self::TooManyRequests => (StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS"),
-            // Not a 5xx status, because Docker hides the message of those.
+            // This is not a 5xx status, because Docker hides the message of a 5xx response.
             Self::UpstreamFailed => (StatusCode::FAILED_DEPENDENCY, "UNAVAILABLE"),
             Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE"),
         }

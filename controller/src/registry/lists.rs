@@ -17,7 +17,7 @@ use crate::api::error::Error;
 
 /// The maximum number of repository names or tags in a page.
 const NAMES: usize = 10_000;
-/// The size at which a page of referrers is complete: no further page of the ECR API is added to it.
+/// The size at which a page of referrers is full. No further results from the ECR API are added to it.
 const REFERRER_BYTES: usize = 1 << 19;
 
 pub(super) async fn catalog(call: &Call<'_>) -> Result<Response, Failure> {

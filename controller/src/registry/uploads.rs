@@ -107,7 +107,8 @@ pub(super) async fn cancel(call: &Call<'_>, name: &str, id: &str) -> Result<Resp
 // === impl Upload ===
 
 impl<'a> Upload<'a> {
-    /// Uploads an empty part, which checks the caller's permission and returns the position.
+    /// Opens an upload by sending it an empty part. That call checks the caller's permission and returns the upload's
+    /// current length.
     async fn open(call: &'a Call<'_>, name: &'a str, id: &str) -> Result<Self, Failure> {
         let id = upload_id(id)?;
         let request = pb::UploadLayerPartRequest {

@@ -1,5 +1,5 @@
-//! The handlers of AWS Certificate Manager (ACM). Private keys are sealed before they are proposed, and are sent only
-//! to proxies.
+//! The handlers of AWS Certificate Manager (ACM). Private keys are encrypted before they are proposed, and are sent
+//! only to proxies.
 
 use berth_model::acm::seal_of;
 use berth_model::acm::validate::{self, Brought};

@@ -61,7 +61,8 @@ async fn parse(text: String) -> Result<Template, ApiError> {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Proposes a command that was prepared from a view. It is rejected if its stack has changed since.
+    /// Proposes a command that was prepared from a view. The command is rejected if its stack has changed since that
+    /// view.
     async fn commit_stack<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,

@@ -303,7 +303,8 @@ impl Handlers {
     }
 }
 
-/// Converts an AppSpec file from YAML to JSON. Both forms are limited in size, because aliases expand.
+/// Converts an AppSpec file from YAML to JSON. The size of both forms is limited, because YAML aliases can make the
+/// JSON much larger.
 fn as_json(text: &mut String) -> Result<(), ApiError> {
     let invalid = |cause: String| {
         ApiError::new(Exception::InvalidRevision, format!("The AppSpec file is not valid: {cause}."))

@@ -13,7 +13,8 @@ pub(crate) struct Definition {
     pub(crate) package: &'static str,
     /// The names and protocols that AWS clients use for the service. `None` for a service that AWS does not have.
     pub(crate) aws: Option<AwsService>,
-    /// Whether the service's calls count against the concurrency limit and their access key's rate limit.
+    /// Whether the service's calls count against the API's concurrency limit and the rate limit of the caller's access
+    /// key.
     pub(crate) is_throttled: bool,
     /// Adds the service's gRPC servers to the routes.
     pub(crate) routes: fn(Routes, &Handlers) -> Routes,

@@ -132,7 +132,7 @@ fn check_target(
     })
 }
 
-/// Rejects a universal target whose operation or input is invalid, so that every run of the schedule would fail.
+/// Rejects a universal target whose operation or input is invalid, because every run of the schedule would fail.
 fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> {
     let (Some((service, operation)), Some(client)) =
         (validate::universal(target.arn()), Client::of(handlers))

@@ -1,4 +1,4 @@
-//! The Secrets Manager handlers. Values are sealed before they are proposed, and unsealed only when a request needs
+//! The Secrets Manager handlers. Values are encrypted before they are proposed, and decrypted only when a request needs
 //! them.
 
 use std::collections::BTreeMap;
@@ -303,10 +303,10 @@ impl Secrets for Handlers {
     }
 }
 
-/// A secret value from a request, in plain and in sealed form.
+/// A secret value from a request, in plain and in encrypted form.
 struct Brought<'a> {
     shared: &'a Shared,
-    /// The identifier of the secret, to which the sealed value is bound.
+    /// The identifier of the secret, to which the encrypted value is bound.
     subject: String,
     value: Option<String>,
     is_binary: bool,
@@ -353,8 +353,8 @@ impl Shared {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Resolves a secret's name or ARN to its name. Sealed values are bound to the name, however the request refers to
-    /// the secret.
+    /// Resolves a secret's name or ARN to its name. Encrypted values are bound to the name, even if the request uses
+    /// the ARN.
     async fn name(&self, extensions: &Extensions, reference: &str) -> Result<String, Status> {
         let view = self.shared().linearized_view(Chosen::of(extensions)).await.map_err(Status::from)?;
         validate::name(reference, &view).map_err(|error: ApiError| error.into_status())

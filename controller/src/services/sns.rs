@@ -92,8 +92,8 @@ impl Topics for Handlers {
         .await
     }
 
-    /// Needs no authentication, because the confirmation token is the proof. The region therefore comes from the
-    /// topic's ARN.
+    /// Needs no authentication, because the confirmation token authorises the call. Without a signature to name the
+    /// region, the region comes from the topic's ARN.
     async fn confirm_subscription(
         &self,
         request: Request<pb::ConfirmSubscriptionRequest>,

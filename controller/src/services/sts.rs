@@ -152,8 +152,8 @@ impl SecurityTokens for Handlers {
     }
 }
 
-/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so it is allowed
-/// only in audit mode.
+/// Checks that a web identity may assume the role. A role without a policy has administrator rights, so assuming it is
+/// allowed only in audit mode.
 fn check_web_role(
     name: &str,
     arn: &str,

@@ -32,8 +32,8 @@ mod task_definition;
 mod task_set;
 mod unmade;
 
-/// Defines a test for each case, with its own controller. Each test also checks that the case called its declared
-/// operation, with the declared outcome.
+/// Defines a test for each case, with its own controller. Each case declares an operation and an outcome, and the test
+/// checks that such a call was made.
 macro_rules! cases {
     (
         $package:literal,

@@ -41,7 +41,7 @@ pub struct Conduits {
 /// An exec stream that a client has requested and still holds.
 #[derive(Debug)]
 struct Open {
-    /// The channel ends for the agent's side. `None` once the agent has called back and taken them.
+    /// The agent's ends of the stream's channels. `None` once the agent has called back and taken them.
     waiting: Option<Waiting>,
     instance: InstanceId,
     end: CancellationToken,
@@ -114,8 +114,8 @@ impl Conduits {
         Ok(outputs.boxed())
     }
 
-    /// Ends the exec stream with this id, and all streams of the Session Manager session with this id, which are named
-    /// `ID-NUMBER`. Returns whether any existed.
+    /// Ends the exec stream with this id. If the id is that of a Session Manager session, ends all its streams, which
+    /// are named `ID-NUMBER`. Returns whether any stream existed.
     pub fn end(&self, request_id: &str) -> bool {
         let open = self.open.lock();
         let is_of_session = |id: &str| {

@@ -22,8 +22,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The session ends after this many consecutive missed heartbeats.
 const MISSED_HEARTBEATS: u32 = 3;
 
-/// If the heartbeat timeout fires later than this, the controller itself was stalled, and may not have read the agent's
-/// heartbeats yet. The agent then gets another interval, at most [`MISSED_HEARTBEATS`] times.
+/// If the heartbeat timeout fires more than this long after its deadline, the controller itself was stalled and may not
+/// have read the agent's heartbeats yet. The agent then gets another interval, at most [`MISSED_HEARTBEATS`] times.
 const STALL: Duration = Duration::from_millis(100);
 
 /// A chunk of a DNS names update is queued only when fewer messages than this are waiting, which bounds memory use
@@ -60,7 +60,8 @@ pub(super) struct Connection {
     health: Option<Checks>,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
-    /// The pending turn to send updates. It is set while the task network or the DNS names may have changed.
+    /// The session's place in the queue that paces updates. It is set while the task network or the DNS names may have
+    /// changed.
     turn: Option<Turn>,
     has_manifest: bool,
 }
@@ -195,8 +196,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends the changes to the task network and the DNS names. The first manifest is sent after them, because its
-    /// tasks need both.
+    /// Sends the changes to the task network and the DNS names. The first manifest is sent after these updates, because
+    /// its tasks need both the network and the names.
     async fn send_updates(&mut self) -> Result<(), End> {
         self.turn = None;
         self.send_network().await?;
@@ -223,7 +224,7 @@ impl Connection {
                 Ok(())
             }
             Some(Message::Heartbeat(_)) => {
-                // An agent reports failed health checks before its first heartbeat, so no report by now means that it
+                // An agent reports failed health checks before its first heartbeat. If it has reported none by now, it
                 // is healthy.
                 self.health.get_or_insert_default();
                 if let Some(candidates) = self.deferred.pending.clone() {
@@ -249,11 +250,11 @@ impl Connection {
         }
     }
 
-    /// Records in the state that the agent has ended, so that no new tasks are placed on its instance for now.
+    /// Records in the state that the agent has shut down, so that no new tasks are placed on its instance for now.
     async fn note_end(&mut self) {
         let command = self.view().addressed(Command::EndAgent(self.instance));
         if let Err(error) = self.sessions.proposer.propose(command).await {
-            // The leader still notices a few seconds later, from the missing heartbeats.
+            // The leader still notices the agent's shutdown a few seconds later, from the missing heartbeats.
             tracing::debug!(container_instance = %self.instance, %error, "cannot record an agent's shutdown");
         }
     }
@@ -356,8 +357,8 @@ impl Connection {
         }
     }
 
-    /// Proposes the agent's health check results if they differ from the stored results and all controllers support the
-    /// command.
+    /// Proposes the agent's health check results if they differ from the stored results. Does nothing until all
+    /// controllers support the command.
     fn propose_health(&mut self) {
         let Some(checks) = self.health.filter(|_| self.in_flight.is_none()) else { return };
         let (view, command) = (self.view(), Command::SetInstanceHealth(self.instance, checks));

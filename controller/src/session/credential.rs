@@ -34,8 +34,8 @@ impl Sessions {
     }
 }
 
-/// Returns the volume copies that an agent may claim. A joined host cannot take a volume from another host, unless the
-/// state was restored from a backup and may be outdated.
+/// Returns the volume copies that an agent may claim. A host that joined with its own credential cannot take a volume
+/// from another host. The exception is a state that was restored from a backup, because it may be outdated.
 pub(super) fn credible_copies(
     instance: InstanceId,
     copies: &[pb::PersistentVolume],

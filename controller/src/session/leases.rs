@@ -1,12 +1,12 @@
-//! Liveness leases: when a controller last reported a session for each instance. Every controller has them, but only
+//! Liveness leases: when a controller last reported a session for each instance. Every controller has leases, but only
 //! the leader's are used.
 //!
-//! They are held in memory and use monotonic time: liveness never enters the Raft log. After a leader change every
+//! Leases are held in memory and use monotonic time: liveness never enters the Raft log. After a leader change every
 //! lease restarts, because the new leader has received no reports yet.
 //!
-//! Silence counts only while it can be the instance's fault. The clock stops while this controller is stalled. Leases
-//! are extended while silent instances keep reconnecting, because the rest are then probably waiting for an overloaded
-//! controller.
+//! Time without a report (*silence*) counts against an instance only while the instance could be at fault. The lease
+//! clock stops while this controller is stalled. While silent instances keep reconnecting, the leases of the others are
+//! extended, because those are probably waiting for an overloaded controller.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The most that the lease clock advances in one step. A leader uses the leases every second, so any longer gap is a
-/// stall and does not count as silence.
+/// The most that the lease clock advances in one step. A leader uses the leases every second, so a longer gap means
+/// that this controller was stalled. The excess does not count against any instance.
 const LONGEST_STEP: Duration = Duration::from_secs(2);
 
 /// If this many silent instances reconnect within [`RECOVERY_WINDOW`], the leases of the other silent instances are
@@ -26,7 +26,8 @@ const LONGEST_STEP: Duration = Duration::from_secs(2);
 const RECOVERY_INSTANCES: usize = 5;
 const RECOVERY_WINDOW: Duration = Duration::from_secs(5);
 
-/// Leases are not extended beyond this much silence, so that flapping instances cannot hide a lost one.
+/// The maximum time without a report for which a lease is extended, so that flapping instances cannot hide a lost
+/// instance.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The liveness leases of all instances. Cheap to clone; clones share the leases.
@@ -133,8 +134,8 @@ impl Leases {
         leases.suspects.retain(|id| state.region_of_instance(*id).is_some());
     }
 
-    /// Returns the instances that are recorded as lost or without an agent, but whose lease was renewed within
-    /// `window`.
+    /// Returns the instances that have come back: the state records them as lost or without an agent, but their lease
+    /// was renewed within `window`.
     pub fn returned(&self, state: &State, window: Duration) -> Vec<InstanceId> {
         let mut leases = self.0.lock();
         let now = leases.advance();

@@ -81,8 +81,8 @@ async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&P
 // === impl Failures ===
 
 impl Failures {
-    /// Records the result of a report, and returns whether this controller is cut off. A new leader restarts all
-    /// leases, so it also resets the failure count.
+    /// Records the result of a liveness report, and returns whether this controller is cut off from the leader. A
+    /// leader change resets the failure count, because a new leader restarts all leases.
     fn record(&mut self, has_succeeded: bool, leadership: &Leadership) -> bool {
         let has_new_leader = leadership.leader.is_some() && leadership.term != self.term;
         if has_new_leader {
@@ -98,7 +98,8 @@ mod tests {
     use super::*;
     use crate::raft::Leader;
 
-    /// Returns whether the controller is cut off after one failed report for each `(term, has_leader)` pair.
+    /// Returns whether the controller is cut off from the leader after a series of failed reports, one for each
+    /// `(term, has_leader)` pair.
     fn is_cut_off(terms: &[(u64, bool)]) -> bool {
         let mut failures = Failures { count: 0, term: 1 };
         let fail = |_, (term, has_leader): &(u64, bool)| {

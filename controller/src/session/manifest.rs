@@ -66,8 +66,8 @@ impl Sent {
     }
 }
 
-/// Confirms the stop candidates that are not on the instance's manifest. Returns `None` if the agent chose them from a
-/// different manifest generation.
+/// Confirms which of the tasks that an agent proposes to stop are missing from the instance's manifest. Returns `None`
+/// if the agent based its proposal on a different manifest generation.
 pub(super) fn confirm_stops(
     state: &State,
     instance: InstanceId,

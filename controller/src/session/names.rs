@@ -23,11 +23,12 @@ pub(super) enum Told {
     /// The agent has no resolver, and needs no names.
     #[default]
     Uninterested,
-    /// The agent has the parts with these digests, from earlier sessions.
+    /// The agent already has the parts of the DNS name table with these digests, from earlier sessions.
     Resuming(BTreeMap<u32, u64>),
-    /// The agent has this version of the names.
+    /// The agent has this version of the DNS name table.
     Following(Table),
-    /// The agent's version is too old to support resuming. Holds the names that were last sent to it, if any.
+    /// The agent's release is too old to resume from the DNS names that it already has. Holds the names that were last
+    /// sent to it, if any.
     Legacy(Option<Table>),
 }
 
@@ -79,7 +80,7 @@ impl Sessions {
             let view = views.latest();
             let mut has_published = false;
             if !is_current(&followers, &view) {
-                // The first round computes every name, which takes too long for the threads that run consensus.
+                // The first iteration computes every DNS name, which takes too long for the threads that run Raft.
                 let domain = domain.clone();
                 followers = crate::compute::run_now(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);

@@ -23,9 +23,10 @@ pub(super) struct Told {
     takes_deltas: bool,
     /// Whether the agent does not use the task network, and so is sent nothing.
     is_ignored: bool,
-    /// Whether the agent can resume, and so is sent digests.
+    /// Whether the agent can resume from its existing copy of the network after a reconnect, and so is sent digests.
     takes_digests: bool,
-    /// The digests from the agent's hello. `None` once the parts that differ have been sent.
+    /// The digests of the agent's copy of the network, from its `Hello` message. `None` once the parts that differ have
+    /// been sent.
     resumed: Option<BTreeMap<String, u64>>,
 }
 

@@ -69,8 +69,8 @@ pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     for id in found.instances {
         let Some(entry) = registry.get(id) else { continue };
         let mut wanted = wanted.clone();
-        // A Fargate host of another cluster may not read a built-in repository until the task is placed on it, so omit
-        // those images.
+        // A Fargate host of another cluster is not allowed to read from the built-in registry until the task is placed
+        // on it, so omit that registry's images.
         if view.instance(id).is_none_or(|instance| instance.cluster != service.cluster) {
             wanted.builtin_images.clear();
         }

@@ -31,8 +31,8 @@ pub(super) struct Batch {
     pub(super) sequence: u64,
 }
 
-/// Proposes task reports, and retries once if the outcome is unknown. Otherwise a leader change would end the sessions
-/// of all busy hosts at once. Reports have versions, so proposing them twice is safe.
+/// Proposes task reports, and retries once if the outcome is unknown. Without the retry, a leader change would end the
+/// sessions of all busy hosts at once. Reports have versions, so proposing them twice is safe.
 pub(super) async fn commit(proposer: &Proposer, reports: Command) -> Result<(), ProposeError> {
     match proposer.propose(reports.clone()).await {
         Err(ProposeError::Unknown) => proposer.propose(reports).await.map(drop),
@@ -69,7 +69,7 @@ impl Gathering {
         self.tasks.is_empty() && self.sequence == 0
     }
 
-    /// Removes as many reports as fit into one command. Reports that would not change the state are dropped.
+    /// Takes as many pending reports as fit into one command. Reports that would not change the state are dropped.
     pub(super) fn take(&mut self, instance: InstanceId, state: &State) -> Batch {
         let mut reports = Vec::new();
         while let Some((id, report)) = self.tasks.pop_first() {

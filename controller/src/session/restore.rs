@@ -1,4 +1,4 @@
-//! Session logic for when the state is older than the agent's knowledge, as after restoring a backup.
+//! Handles agent sessions in which the agent has newer information than the state, as after a backup is restored.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,20 +11,22 @@ use berth_model::elbv2::view::handover;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
-/// How long a task keeps running after its handover, so that proxies stop routing to it and its requests finish.
+/// How long an old task keeps running once its service has healthy tasks again after a restore. Meanwhile, proxies stop
+/// routing to the task and its requests finish.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// The task stops that are deferred until a handover has finished ([`handover`]).
+/// The task stops that are deferred after a restore, until the tasks' services have healthy tasks again (see
+/// [`handover`]).
 #[derive(Debug, Default)]
 pub(super) struct DeferredStops {
-    /// The stop candidates to consider again at the next heartbeat.
+    /// The tasks that the agent proposed to stop, to be considered again at the next heartbeat.
     pub(super) pending: Option<pb::StopCandidates>,
-    /// When each task last had to keep serving, by task id.
+    /// The last time at which each task was still needed to serve traffic, by task id.
     needed_at: BTreeMap<String, Timestamp>,
 }
 
-/// Returns the report versions of the tasks whose stored record differs from the agent's hello, but would not be
-/// updated by it.
+/// Returns the stored report version of each task whose record differs from the agent's `Hello` message. Includes only
+/// tasks for which the message has no newer report that would update the record.
 pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hello) -> BTreeMap<String, u64> {
     let reports: BTreeMap<_, _> = hello.tasks.iter().map(|report| (&report.task_id, report)).collect();
     let is_stale = |task: &Task| {

@@ -15,7 +15,7 @@ use super::network::Told;
 use super::*;
 use crate::raft::tests::harness;
 
-/// Returns a minimal hello, with the resources that registration requires.
+/// Returns a minimal `Hello` message, with the resources that registration requires.
 fn hello() -> pb::Hello {
     let resource = |name: &str| ecs::Resource {
         name: Some(name.to_owned()),

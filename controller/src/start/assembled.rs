@@ -47,8 +47,8 @@ use crate::turns::Turns;
 use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
 use crate::{leader, metrics, services, store, web};
 
-/// How often the last-used times of access keys are proposed. Most uses need no update, because a recent one is already
-/// recorded.
+/// How often the last-used times of access keys are proposed to the Raft log. Most uses of a key need no update,
+/// because a recent use is already recorded.
 const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
 
 /// An instance counts as live if its lease was renewed within this time. It covers three liveness reports.
@@ -197,7 +197,8 @@ impl Assembled {
             liveness: {
                 let feed = consensus.feed().clone();
                 Arc::new(move |view| {
-                    // Prune the leases only in the home region's round, and so once for all regions.
+                    // Prune the leases only in the reconcile run for the home region, so that it happens once for all
+                    // regions.
                     if view.region().is_none() {
                         silent.forget_unknown(&feed.view());
                     }

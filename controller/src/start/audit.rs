@@ -21,8 +21,8 @@ pub(super) struct Audit {
     pub(super) trail: Trail,
     /// The audit trail's storage on disk. `None` in a simulation, which records nothing.
     pub(super) disk: Option<Disk>,
-    /// Stops the trail when dropped. The trail outlives the shutdown signal, so that it records the calls that are
-    /// still running.
+    /// Stops the audit trail when dropped. The audit trail outlives the shutdown signal, so that it records the calls
+    /// that are still running.
     _stop: DropGuard,
 }
 
@@ -63,7 +63,7 @@ impl Audit {
         Ok(Self { trail, disk: Some(disk), _stop: stop.drop_guard() })
     }
 
-    /// Stores the queued audit events, and stops the trail.
+    /// Stores the queued audit events, and stops the audit trail.
     pub(super) async fn stop(self) {
         self.trail.flush().await;
     }

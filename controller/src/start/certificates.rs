@@ -15,8 +15,8 @@ use tracing::{info, warn};
 use crate::config::Config;
 use crate::raft::Consensus;
 
-/// The file with the fingerprint of the key generation whose rotation has started. A controller that restarts from an
-/// older snapshot needs the new keys before it can catch up with peers that no longer accept the old ones.
+/// The file that records which key rotation has started, as the fingerprint of the new keys. A controller that restarts
+/// from an older snapshot needs the new keys to catch up, because its peers may no longer accept the old keys.
 const STARTED_FILE: &str = "started-keys";
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ pub(super) struct Certificates {
     started_file: Option<PathBuf>,
     is_started: bool,
     /// The certificates from the installation's CA, for gRPC and for the AWS endpoint. Only the gRPC chain includes the
-    /// CA certificates, which `berth join` checks against its pin.
+    /// CA certificates, which `berth join` checks against its pinned CA fingerprint.
     cluster: Option<(ServerCertificate, ServerCertificate)>,
     operator: Option<Operator>,
     aws_tls: bool,
@@ -157,8 +157,8 @@ impl Operator {
         Ok(Self { served: ServerCertificate::new(&loaded).map_err(Error::Operator)?, loaded, paths })
     }
 
-    /// Reloads the certificate whenever its files change. The two files are not replaced atomically, so only the second
-    /// consecutive failure is logged.
+    /// Reloads the certificate whenever its certificate file or key file changes. The two files are not replaced
+    /// atomically, so only the second consecutive failure is logged.
     async fn reload(mut self) {
         let mut failures = 0_u32;
         loop {

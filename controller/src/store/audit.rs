@@ -1,7 +1,7 @@
 //! The storage of the audit trail: a second instance of the log archive, with its own directory, disk budget and peer
 //! RPCs.
 //!
-//! The Logs API has no handle to it, and container logs never share its storage slices. It has three fixed log groups.
+//! The Logs API cannot access this archive, and container logs never share its storage. It has three fixed log groups.
 
 use std::time::Duration;
 

@@ -263,8 +263,8 @@ impl Blobs {
         Box::pin(self.0.read(blob, range, Reach::Everywhere)).await
     }
 
-    /// Returns `false` if the blob is lost, so that a client should upload it again. Returns `true` if it exists or
-    /// that cannot be determined now.
+    /// Returns `false` if the blob is lost, so that a client should upload it again. Returns `true` if the blob exists,
+    /// or if its presence cannot be checked right now.
     pub async fn is_available(&self, blob: &Stored) -> bool {
         Box::pin(self.0.is_available(blob)).await
     }
@@ -289,7 +289,7 @@ impl Default for Settings {
         Self {
             bucket: None,
             max_bytes: None,
-            // Longer than any image push takes from its first layer to its manifest.
+            // The grace period is longer than any image push takes from its first layer to its manifest.
             grace: Duration::from_secs(6 * 3_600),
             sweep_every: Duration::from_secs(600),
             scrub_every: Duration::from_secs(7 * 24 * 3_600),
@@ -375,11 +375,11 @@ impl Store {
     }
 }
 
-/// Returns the epoch: the time of the bootstrap or restore that began this state. Older blobs may belong to a state
-/// that a restore replaced.
+/// Returns the state's *epoch*: the time at which the installation was bootstrapped or last restored. Blobs from before
+/// that time may belong to a state that a restore replaced.
 ///
 /// The bootstrap time is taken from the oldest access key. If that key is deleted the epoch advances, which only delays
-/// the sweep.
+/// the deletion of unreferenced blobs.
 fn epoch_ms(state: &Installation) -> i64 {
     let born = || state.access_keys().map(|key| key.created_at).min();
     state.restored_at().or_else(born).map_or(0, |began| began.unix_ms())

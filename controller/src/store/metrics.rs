@@ -48,7 +48,8 @@ struct Inner {
     /// The store's directory. `None` for a simulated controller, which persists nothing.
     folder: Option<PathBuf>,
     head: Mutex<Head>,
-    /// Lock order: take this lock alone or before `head`, so that disk writes do not block other users of the store.
+    /// Lock order: take this lock alone or before `head`. It is separate, so that disk writes do not block other users
+    /// of the store.
     journal: Mutex<Option<Journal>>,
 }
 
@@ -179,8 +180,8 @@ impl Head {
         true
     }
 
-    /// Returns whether the quota has room for a new metric. Tasks are short-lived, so a full quota first evicts the
-    /// metrics of the tasks that stopped reporting longest ago.
+    /// Returns whether the quota has room for a new metric. If the quota is full, first evicts per-task metrics,
+    /// because tasks are short-lived. The metrics that have gone longest without a sample are evicted first.
     fn has_room(&mut self, key: &Key, minute: u32) -> bool {
         let excess = self.quotas.excess(key);
         if excess == 0 {

@@ -1,4 +1,4 @@
-//! Stores the access log lines that proxies send in the log archive.
+//! Receives access log lines from proxies, and stores them in the log archive.
 
 use berth_model::core::arn::Scope;
 use berth_model::core::id::Region;

@@ -19,7 +19,7 @@ use crate::limits::{PROXY_SYNC_TURN, ROUTE_PART_BYTES};
 /// A session without a report for this long is closed. Proxies send one every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The longest message that proxies below level 7 accept.
+/// The largest message that proxies below routing protocol level 7 accept.
 const OLD_MESSAGE_BYTES: usize = 4 << 20;
 
 const REVOKED: &str = "its credential is no longer accepted";
@@ -30,7 +30,7 @@ pub(super) struct Connection {
     pub(super) proxies: Proxies,
     pub(super) id: String,
     pub(super) host: String,
-    /// The routing protocol level that the proxy supports. See `Report.level`.
+    /// The version of the routing protocol that the proxy supports. See `Report.level`.
     pub(super) level: u32,
     pub(super) credential: HostCredential,
     pub(super) progress: Arc<Progress>,
@@ -128,7 +128,8 @@ impl Connection {
                 // Wait until the channel has capacity again, which means that the connection has taken the last part.
                 tables.reserve().await.ok().map(drop)
             });
-            // After the timeout, a slow proxy loses its sync permit, but its routing table is still sent.
+            // After the timeout, a slow proxy no longer counts against the limit on concurrent initial routing tables,
+            // but its table is still sent.
             let in_time = timeout(PROXY_SYNC_TURN, &mut sending).await;
             drop(permit);
             let is_sent = match in_time {
@@ -157,8 +158,8 @@ impl Connection {
         split(settings, pb::Update { revision: next.revision, has_settings, ..update })
     }
 
-    /// Returns the full routing table, or no message if it has not changed. Used for an older proxy, and during an
-    /// upgrade of the controllers.
+    /// Returns the full routing table, or no message if it has not changed. Used for a proxy that is too old for
+    /// incremental updates, and during an upgrade of the controllers.
     fn whole(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
         if let Some(old) = sent.desired.as_ref().filter(|old| has_same_settings(old, next)) {
             let update = next.table.update(&next.proxy, &old.table, &old.proxy);

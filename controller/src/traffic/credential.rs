@@ -1,10 +1,11 @@
-//! Keeps a proxy from reporting as another host's proxy, or taking over its virtual IPs as its successor.
+//! Prevents a proxy from impersonating the proxy of another host, or from claiming to be that proxy's successor to take
+//! over its virtual IPs.
 
 use berth_proto::traffic::v1::Report;
 
 use crate::keyring::HostCredential;
 
-/// Separates a joined host's id from the id that its proxy chose.
+/// The separator in a full proxy id, between the id of the joined host and the id that the proxy chose.
 const SEPARATOR: char = '/';
 
 /// Returns whether `id` is a valid id for a proxy to choose.

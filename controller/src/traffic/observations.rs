@@ -71,8 +71,8 @@ fn take(proxies: &Proxies, of_all: bool) -> ReportObservationsRequest {
     ReportObservationsRequest { proxies: statuses, ..ReportObservationsRequest::default() }
 }
 
-/// Sends observations to the leader, proxy statuses first because deployments wait for them. The leader detects a lost
-/// status when the next one refers to a base version that it lacks.
+/// Sends proxy statuses, counters and usage samples to the leader. Statuses go first, because deployments wait for
+/// them. If a status is lost, the leader notices because the next status refers to an unknown base version.
 async fn send(proxies: &Proxies, leader: &str, news: News, is_due: bool) {
     let mut requests = vec![take(proxies, is_due)];
     if is_due {

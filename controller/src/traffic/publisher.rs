@@ -22,7 +22,8 @@ use super::{Proxies, heartbeat};
 /// Routing changes within this interval are batched into one update.
 const PACE: Duration = Duration::from_millis(50);
 
-/// The interval between checks of the routing table for a handover that has timed out.
+/// The interval between checks for whether the handover has timed out. The handover is the period after a restore in
+/// which proxies keep their current targets.
 const HANDOVER_POLL: Duration = Duration::from_millis(500);
 
 /// How long a region's routing table is retained after its last session ends. Rebuilding it would stall a thread just
@@ -46,8 +47,8 @@ pub(super) struct Settings {
     pub(super) common: pb::Table,
     pub(super) tunnel_port: Option<u16>,
     pub(super) key_generation: u32,
-    /// Whether proxies may receive incremental updates. This requires that all controllers can handle the reports of
-    /// such proxies.
+    /// Whether proxies may receive incremental updates. This is allowed only once all controllers can handle reports
+    /// from proxies that use such updates.
     pub(super) allows_updates: bool,
 }
 
@@ -114,8 +115,8 @@ impl Progress {
         std::mem::replace(&mut self.0.lock().acknowledged, revision) != revision
     }
 
-    /// Returns the revision up to which the proxy has every change. While no change affects the proxy, the revision
-    /// advances without any message.
+    /// Returns the state revision up to which the proxy has every routing change. If a change does not affect the
+    /// proxy, this revision advances without a message being sent.
     pub(super) fn revision(&self) -> Revision {
         let known = self.0.lock();
         let is_settled = known.compared >= Some(known.due) && known.acknowledged >= known.sent;
@@ -135,8 +136,8 @@ impl Proxies {
         let (mut views, mut keys) = (self.consensus.feed().views(), self.key_sets.versions());
         let mut regions = Publications::new();
         loop {
-            // Pick up new sessions before reading the view: each has waited for a linearizable revision, and must not
-            // get an older one.
+            // Pick up new sessions before reading the view. Each new session has waited for a linearizable revision,
+            // and must not get a routing table from an earlier revision.
             for slot in std::mem::take(&mut *self.joining.lock()) {
                 let region = regions.entry(slot.region.clone()).or_default();
                 slot.progress.0.lock().published = Arc::clone(&region.published);
@@ -147,7 +148,7 @@ impl Proxies {
             if regions.is_empty() {
                 drop(view);
             } else {
-                // Some rounds render a whole table, which takes too long for the threads that run Raft.
+                // Some iterations render a whole routing table, which takes too long for the threads that run Raft.
                 let proxies = self.clone();
                 regions = crate::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }

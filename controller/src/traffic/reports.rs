@@ -52,8 +52,8 @@ struct Liveness {
 struct Reports {
     sources: BTreeMap<String, Source>,
     regions: BTreeMap<String, Region>,
-    /// The proxy reports in the leader's last response, and when it arrived. Used only on a follower below feature
-    /// level 17.
+    /// The proxy reports in the leader's last response, and when that response arrived. Used only on a follower below
+    /// feature level 17.
     relayed: Option<(Instant, Vec<pb::Report>)>,
 }
 
@@ -88,7 +88,7 @@ impl Default for Heard {
 
 impl Heard {
     /// Runs `call` on a blocking thread. The planner can hold the lock on the reports for longer than an election
-    /// timeout, and callers that waited for it on Raft's threads would cost a new leader its term.
+    /// timeout. If callers waited for that lock on Raft's threads, a new leader would lose its leadership.
     pub async fn unblocked<T: Send + 'static>(&self, call: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let heard = self.clone();
         crate::compute::run_now(move || call(&heard)).await
@@ -225,8 +225,8 @@ impl Heard {
         here.peek().is_some() && here.all(|source| source.proofs.iter().any(|known| known == token))
     }
 
-    /// Plans the target health of a region. A new leader returns an empty plan until all proxies have had time to
-    /// report.
+    /// Returns the commands that update a region's target health from the proxies' reports. A new leader returns an
+    /// empty plan until all proxies have had time to report.
     pub fn plan(&self, view: &State, level: u32, now: Timestamp) -> Plan {
         let mut reports = self.reports.lock();
         let liveness = self.liveness.lock();
@@ -281,8 +281,8 @@ impl Liveness {
 // === impl Reports ===
 
 impl Reports {
-    /// Applies a proxy's status. Returns the proxy's id as the error if the status is stale, or is a delta on a version
-    /// that the leader lacks.
+    /// Applies a proxy's status. Fails with the proxy's id if the status is stale, or if it is a delta against a
+    /// version that the leader does not have.
     fn hear(&mut self, status: ProxyStatus) -> Result<(), String> {
         let (id, heard, is_whole) = (status.proxy_id, ago(status.silent_ms), status.base == 0);
         if is_whole {
@@ -307,7 +307,8 @@ impl Reports {
         Ok(())
     }
 
-    /// Adds the proxies that are live but have not reported, and removes those that are silent.
+    /// Adds the proxies that have a session but have not sent a status, and removes those that have not been heard from
+    /// recently.
     fn follow(&mut self, liveness: &Liveness) {
         let now = Instant::now();
         for (id, (at, region)) in liveness.proxies.iter().filter(|(_, (at, _))| now - *at <= PROXY_SILENCE) {

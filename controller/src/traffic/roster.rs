@@ -29,7 +29,7 @@ pub(super) struct Roster {
 struct Known {
     /// The proxy's last full report.
     whole: pb::Report,
-    /// The routing progress of the proxy's current session. The pointer also identifies that session.
+    /// How up to date the routing table of the proxy's current session is. The pointer also identifies that session.
     progress: Arc<Progress>,
     heard: Instant,
     is_open: bool,
@@ -78,7 +78,7 @@ impl Roster {
         self.proxies.insert(known.whole.proxy_id.clone(), known);
     }
 
-    /// Records a report after a session's first. Returns `false` if a newer session has replaced this one.
+    /// Records any report of a session except the first. Returns `false` if a newer session has replaced this one.
     pub(super) fn hear(&mut self, id: &str, session: &Arc<Progress>, report: pb::Report) -> bool {
         let known = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session));
         let Some(known) = known else { return false };

@@ -59,7 +59,8 @@ fn a_controller_that_started_with_a_wrong_clock_cannot_move_cluster_time() {
         world.restart(restarted);
         world.partition(restarted, third);
         sleep(Duration::from_secs(2)).await;
-        // Its host's clock is corrected, which nobody can confirm. The leader's jumps to the time that it started with.
+        // Correct the restarted controller's clock, a jump that no other controller can confirm. Move the leader's
+        // clock to the wrong time that the restarted controller started with.
         world.step_clock(leader, MONTH_S);
         for _ in 0..5 {
             sleep(Duration::from_secs(1)).await;

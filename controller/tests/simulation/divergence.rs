@@ -21,7 +21,8 @@ fn a_controller_that_replays_a_changed_log_is_reported() {
         world.crash(damaged);
         world.tamper(damaged, "original", "tampered");
         world.restart(damaged);
-        // The first write after the tenth minute is the checkpoint.
+        // Controllers compare their states at the first write after every tenth minute, so wait for that minute and
+        // then write.
         sleep(Duration::from_secs(20)).await;
         api.at(leader).must("ecs.CreateCluster", json!({"cluster_name": "later"})).await;
         until("the leader reports that controller, and not the other", async || {

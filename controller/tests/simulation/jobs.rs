@@ -1,4 +1,4 @@
-//! Tests that a panic or a hang in a background job affects only one of the job's keys.
+//! Tests that a panic or a hang in a background job affects only the one resource that the job was working on.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -20,10 +20,10 @@ use crate::world::{SECOND_REGION, World, scenario, until};
 
 mod infrastructure;
 
-/// The jobs that have one key.
+/// The jobs that run once for the whole installation, rather than once per resource.
 const GLOBAL_JOBS: [&str; 4] = ["metrics", "remote-write", "key-rotation", "blob-sweep"];
 
-/// The jobs for which [`create_work`] creates a key in a region.
+/// The jobs for which [`create_work`] creates a resource to work on in a region.
 const JOBS: [&str; 7] =
     ["hook", "alarm-action", "private-certificate", "stack", "image-expiry", "event-router", "delivery"];
 
@@ -31,7 +31,8 @@ const JOBS: [&str; 7] =
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
 
-/// The jobs that have started a round without a fault, each with whether its key is one that the fault is planted in.
+/// The jobs that have started a run without a fault. Each entry also records whether the run was for a resource that
+/// the test targets with faults.
 static STARTED: Mutex<BTreeSet<(&str, bool)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Clone, Copy)]
@@ -40,7 +41,7 @@ enum Fault {
     Hang,
 }
 
-/// Makes the rounds of the second region fail, and those of the jobs that have one key for all regions.
+/// Injects the fault into job runs for the second region, and into the runs of jobs that cover all regions at once.
 pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static, ()> {
     let is_target =
         key.starts_with(SECOND_REGION) || key == infrastructure::FAULTY_DRIVER || GLOBAL_JOBS.contains(&job);
@@ -104,7 +105,7 @@ async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
     .await;
 }
 
-/// Returns the job name and the error of each quarantined key, sorted by job.
+/// Returns the job name and the error for each resource that is quarantined after a panic or hang, sorted by job.
 async fn quarantined(api: &Api) -> Vec<(Value, Value)> {
     let (listed, mut found) = (api.must("admin.ListReconcilers", json!({})).await, Vec::new());
     for job in items(&listed["reconcilers"]) {

@@ -22,7 +22,7 @@ pub(crate) struct Proxy {
     world: World,
     region: &'static str,
     number: u8,
-    /// The target groups, keyed by the key of their routing table entry.
+    /// The target groups, by the key of their routing table entry.
     groups: Rc<RefCell<BTreeMap<u64, pb::TargetGroup>>>,
     has_session: Rc<Cell<bool>>,
 }

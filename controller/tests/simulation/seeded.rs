@@ -12,7 +12,8 @@ use crate::world::{Setup, World, simulate};
 const DEFAULT_SEEDS: u64 = 2;
 const DAY_S: i64 = 24 * 3_600;
 
-/// Clock jumps in seconds, from one that tokens tolerate to one that is longer than a secret's recovery window.
+/// The clock jumps to inject, in seconds. The smallest is tolerated by authentication tokens, and the largest exceeds a
+/// secret's recovery window.
 const CLOCK_STEPS_S: [i64; 8] = [20, 300, 7_200, 30 * DAY_S, -20, -300, -7_200, -30 * DAY_S];
 
 #[test]

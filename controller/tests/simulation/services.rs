@@ -60,8 +60,8 @@ fn target_health_lists_an_old_revisions_tasks_in_their_own_group() {
             Ok(())
         })
         .await;
-        // With the agent cut off, no new task starts, so the service keeps running a revision whose target group it has
-        // replaced.
+        // With the agent cut off, no new task starts. The service therefore keeps running its old revision, although
+        // that revision's target group has been replaced.
         agent.set_cut_off(true);
         let balancer = json!({"target_group_arn": new, "container_name": "main", "container_port": 80});
         api.must("ecs.UpdateService", json!({"service": "web", "load_balancers": {"items": [balancer]}}))

@@ -16,7 +16,7 @@ use crate::outside::HEALTHY;
 use crate::proxy::Proxy;
 use crate::world::{HOME, SECOND_REGION, World, until};
 
-/// How far a timestamp in the state may be from the true time. A smaller clock error cannot be detected.
+/// How far a timestamp in the state may be from the true time. A clock error within this tolerance cannot be detected.
 const TIME_TOLERANCE_MS: i64 = 60_000;
 
 /// A mixed workload across two regions, with a record of the writes that were acknowledged.

@@ -184,7 +184,7 @@ impl World {
             bootstrap: number == 0,
             join: others.map(address).collect(),
             regions: vec![SECOND_REGION.to_owned()],
-            // Small, so that snapshots are made, sent and installed.
+            // The snapshot threshold is small, so that snapshots are made, sent and installed.
             snapshot_entries: 150,
             ..self.0.setup.config.clone()
         };

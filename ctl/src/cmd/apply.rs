@@ -111,7 +111,8 @@ impl Apply {
         if self.print_config {
             return print(context, &project.printable());
         }
-        // Map the project offline first, so that errors in the files are reported even when no cluster is reachable.
+        // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
+        // cluster is reachable.
         let offline =
             compose::Target { may_build: !self.no_build, ..compose::Target::new(&project.given_name) };
         build::check(&compose::read(&project, &offline).map_err(|errors| invalid(&errors))?)?;

@@ -140,7 +140,7 @@ fn event_source(service: &str) -> String {
     }
 }
 
-/// Replaces control characters, so that text which API callers put into an audit record cannot control the terminal.
+/// Replaces control characters, so that caller-supplied text in an audit record cannot control the terminal.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

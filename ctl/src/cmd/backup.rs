@@ -90,7 +90,7 @@ async fn save<'a>(context: &Context, file: &'a Path, images: bool) -> Result<Rep
 async fn download(context: &Context, to: &Path, include_images: bool) -> Result<(), Failure> {
     let mut parts = context.connect()?.client.open(SaveBackupRequest { include_images }).await?;
     let writing = || format!("writing {}", to.display());
-    // Only the owner may read the file, because a backup contains sealed secrets and the names of all resources.
+    // Only the owner may read the file, because a backup contains encrypted secrets and the names of all resources.
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(to).or_usage(writing)?;
     while let Some(part) = parts.message().await.map_err(|status| from_status(&status))? {

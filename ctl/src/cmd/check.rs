@@ -13,7 +13,8 @@ mod plan;
 
 use plan::{Finding, Support};
 
-/// The maximum size of a plan. A plan contains the configuration and two states, so it is far larger than other input.
+/// The maximum size of a Terraform plan. A plan contains the configuration and two Terraform states, so it is far
+/// larger than the CLI's other input files.
 const PLAN_BYTES: u64 = 256 << 20;
 
 /// List which resources of a Terraform plan are supported

@@ -33,8 +33,8 @@ pub(crate) struct Console {
 /// How long the login link is valid.
 const LINK_DURATION: Duration = Duration::from_secs(60);
 
-/// The default offset from a controller's port to the port of its AWS API. Used for early releases, which do not report
-/// the API's address.
+/// The default offset from a controller's port to the port of its AWS API. Used with early controller releases, which
+/// do not report the address of the AWS API.
 const PORTS_ABOVE: u16 = 2;
 
 /// The commands that open a URL in a browser, on Linux and on macOS.

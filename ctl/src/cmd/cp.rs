@@ -200,7 +200,7 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
             if output.exit_code.is_some() {
                 return Ok(());
             }
-            // The unpacking thread has stopped; its error is reported below.
+            // The thread that unpacks the archive has stopped; its error is reported below.
             if sender.send(Ok(output.bytes)).await.is_err() {
                 return Ok(());
             }

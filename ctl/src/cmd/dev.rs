@@ -137,8 +137,8 @@ impl Up {
         let mut begun = Vec::new();
         let started = tokio::select! {
             started = dev::up(context, &dir, &wanted, &mut begun) => started,
-            // `dev::up` is not cancel-safe, but it records the processes that it starts in the state file, and they are
-            // stopped below.
+            // `dev::up` is not cancel-safe. However, it records each process that it starts in the state file, so the
+            // code below can stop those processes.
             () = stop_signal() => Err(Failure::wait_failed("interrupted while starting")),
         };
         let mut state = match started {

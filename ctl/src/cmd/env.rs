@@ -70,7 +70,7 @@ const CONFLICTING: [&str; 7] = [
 /// The paths of the system CA bundle on Debian, Red Hat and macOS.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-/// The fallback for older controllers, which do not report their region.
+/// The region to assume for older controller releases, which do not report their region.
 const DEFAULT_REGION: &str = "us-east-1";
 
 // === impl Env ===
@@ -78,8 +78,8 @@ const DEFAULT_REGION: &str = "us-east-1";
 impl Env {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let variables = if self.unset { Ok(unset(&context.home)) } else { self.variables(context).await };
-        // Print `false` on failure. Otherwise `eval` would succeed on empty output, and the user's next command would
-        // go to the real AWS.
+        // On failure, print the shell command `false`. Otherwise `eval` would succeed on empty output, and the user's
+        // next command would go to the real AWS.
         if variables.is_err() && context.output.is_for_people() && !std::io::stdout().is_terminal() {
             context.output.line("false")?;
         }
@@ -153,7 +153,8 @@ impl Shell {
     }
 }
 
-/// Returns the variables that `berth env` sets, each marked to be unset. A CA bundle that the user set is left alone.
+/// Returns the variables that `berth env` sets, each with the value `None` so that it is unset. A CA bundle that the
+/// user set is left alone.
 fn unset(home: &Path) -> Variables {
     let is_own = |name: &&str| std::env::var_os(name).is_some_and(|path| Path::new(&path).starts_with(home));
     OWN.into_iter().chain(BUNDLES.into_iter().filter(is_own)).map(|name| (name.to_owned(), None)).collect()
@@ -166,7 +167,8 @@ fn is_conflicting(name: &str) -> bool {
     CONFLICTING.contains(&name) || (name.starts_with("AWS_ENDPOINT_URL_") && is_name)
 }
 
-/// Writes the cluster's CA and the system's to one file, because the endpoint may have a public certificate.
+/// Writes the cluster's CA certificate and the system's CA bundle to one file, because the AWS endpoint may have a
+/// certificate from a public CA.
 fn bundle(ca: &str, home: &Path) -> Result<String, Failure> {
     let system =
         SYSTEM_BUNDLES.iter().find_map(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();

@@ -108,7 +108,7 @@ impl Exec {
                     Some(size) => Input::Size(size),
                     None => continue,
                 },
-                // There is no more input to forward. The output stream ends the command.
+                // There is no more input to forward. The command finishes when its output stream ends.
                 else => std::future::pending().await,
             };
             is_taken = inlet.send(input).await;

@@ -172,8 +172,8 @@ impl Join {
         Ok(Client::through(Connector::trusting(trust), &connection, &context.clock))
     }
 
-    /// Builds the join request, without the public keys. It names the installation and cluster that the host is already
-    /// configured for, so that a token for another one is not used up.
+    /// Builds the join request, without the public keys. The request names the installation and cluster that the host
+    /// is already configured for. This avoids using up a join token for a different installation or cluster.
     fn request(&self, services: &Services, agent: &Environment) -> Result<JoinHostRequest, Failure> {
         let path = services.identity(Component::Agent);
         let installation = || match HostIdentity::load(Component::Agent, &path)? {
@@ -202,7 +202,7 @@ impl Join {
         })
     }
 
-    /// Joins with the stored keys. A host that was revoked joins as a new host, with new keys.
+    /// Joins the installation with the host's stored keys. A host that was revoked joins as a new host, with new keys.
     async fn register(
         &self,
         client: &Client,

@@ -146,8 +146,8 @@ fn groups_of(action: &Action) -> impl Iterator<Item = String> {
     tuples.filter_map(|tuple| tuple.target_group_arn.clone())
 }
 
-/// Returns the failed health checks of hosts. It covers all clusters, because every proxy of a region serves every load
-/// balancer.
+/// Returns the failed health checks of the hosts in all clusters. All clusters matter, because every proxy of a region
+/// serves every load balancer.
 async fn impaired_hosts(context: &Context) -> Result<Vec<String>, Failure> {
     let (session, mut lines) = (context.connect()?, Vec::new());
     for cluster in api::every(&session.client, ListClustersRequest::default()).await? {

@@ -47,7 +47,7 @@ pub(crate) struct Logs {
 /// How often a followed service is polled for new tasks.
 const LOOK_FOR_TASKS: Duration = Duration::from_secs(2);
 
-/// The open log streams, and the services whose new tasks add more streams.
+/// The open log streams, and the followed services, for whose new tasks further streams are opened.
 struct Feed<'a> {
     logs: &'a Logs,
     context: &'a Context,
@@ -87,7 +87,7 @@ impl Logs {
 // === impl Feed ===
 
 impl Feed<'_> {
-    /// Opens the log streams of the existing tasks, and returns the prefix that the log lines need.
+    /// Opens the log streams of the existing tasks, and returns the kind of prefix to print before each log line.
     async fn first(&mut self, tasks: &[String]) -> Result<Prefix, Failure> {
         let whole = api::whole_task_ids(&self.session, tasks).await?;
         let mut found = Vec::new();
@@ -117,8 +117,8 @@ impl Feed<'_> {
         })
     }
 
-    /// Returns the running tasks of a service. If there are none and the logs are not followed, returns its stopped
-    /// tasks, whose logs may show why.
+    /// Returns the running tasks of a service. If no task is running and `--follow` is not set, returns the stopped
+    /// tasks instead, because their logs may show why they stopped.
     async fn of_service(&self, service: &str) -> Result<Vec<Task>, Failure> {
         let running = self.tasks_of(service, false).await?;
         if !running.is_empty() || self.logs.follow {
@@ -141,7 +141,7 @@ impl Feed<'_> {
     }
 
     fn add(&mut self, task: &Task, start: Start) {
-        // A task that has not started has no logs yet. The next poll of its service picks it up.
+        // A task that has not started has no logs yet. The next poll of its service finds the task again.
         let has_started = task.started_at.is_some() || matches!(task.last_status(), "RUNNING" | "STOPPED");
         let waits = self.logs.follow && !self.services.is_empty() && !has_started;
         if waits || !self.shown.insert(task.task_arn().to_owned()) {

@@ -16,8 +16,8 @@ use crate::conduit::{CHUNK_BYTES, Inlet, Of, Outlet};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
-/// The maximum number of concurrent connections; further ones wait to be accepted. An agent has the same limit for all
-/// its clients together.
+/// The maximum number of concurrent forwarded connections; further connections wait to be accepted. An agent has the
+/// same limit for all its clients together.
 const CONNECTIONS: usize = 64;
 
 /// Forward local ports to a task

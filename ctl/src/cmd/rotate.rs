@@ -177,7 +177,7 @@ async fn start(directory: &Directory, context: &Context) -> Result<(), Failure> 
     show(&rotation, context)
 }
 
-/// Returns the identity without its old keys. Fails if they are still needed, unless `force` is set.
+/// Returns the controller identity without its old keys. Fails if the old keys are still needed, unless `force` is set.
 fn finish(
     identity: ClusterIdentity,
     rotation: &KeyRotation,

@@ -108,7 +108,8 @@ impl Run {
         attend::attend(context, &session.patient(), task, &container, timeout).await
     }
 
-    /// Returns the named task definition, or with `--image` one that is registered for the image.
+    /// Returns the task definition named on the command line. With `--image`, returns a task definition registered for
+    /// that image instead.
     async fn definition(&self, session: &Session) -> Result<TaskDefinition, Failure> {
         match (&self.task_definition, &self.image) {
             (Some(name), _) => {

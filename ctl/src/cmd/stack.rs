@@ -98,8 +98,8 @@ async fn stacks(
     }
 }
 
-/// Returns the stack events that are newer than the first one for which `is_old` holds, oldest first. The second
-/// argument of `is_old` is the newest event.
+/// Reads stack events from the newest backwards, and stops before the first event for which `is_old` holds. Returns the
+/// events oldest first. The second argument of `is_old` is the newest event.
 async fn newest(
     session: &Session,
     id: Option<&String>,
@@ -128,8 +128,8 @@ async fn events(
 ) -> Result<Exit, Failure> {
     let (mut reference, mut last) = (Some(name), None);
     loop {
-        // Read the status before the events, so that all events that led to it are printed. Later polls use the ARN,
-        // which also finds a deleted stack.
+        // Read the stack's status before its events, so that all events that led to that status are printed. Later
+        // polls use the stack's ARN, which also finds a deleted stack.
         let stack = stacks(session, reference).await?.stacks.pop().unwrap_or_default();
         let is_old = |event: &pb::StackEvent, first: &pb::StackEvent| match &last {
             Some(id) => event.event_id() == id,

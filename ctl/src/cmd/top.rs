@@ -48,7 +48,7 @@ impl Top {
             load.tasks.retain(|task| services.is_empty() || services.contains(&task.service));
             Ok(load)
         };
-        // No width means that the output is not a terminal, so print only once.
+        // An unknown terminal width means that the output is not a terminal, so print only once.
         if self.once || !output.is_for_people() || output.surface().width.is_none() {
             let load = load(&session.client).await?;
             let names = || load.tasks.iter().map(|task| task.task_id.clone()).collect();

@@ -19,7 +19,7 @@ use crate::syntax;
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
 
-/// The infrastructure role with which AWS would create load balancers. Berth only displays it.
+/// The infrastructure role that AWS would use to create load balancers. Berth only displays this role.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
 const ACTIVE: &str = "ACTIVE";
 
@@ -217,8 +217,8 @@ impl Up {
     }
 }
 
-/// Returns the port to set for a built image, and a note if the choice is a guess. An existing service keeps its port,
-/// which `--port` may have set.
+/// Returns the container port to set for a built image, and a note for the user if the port is a guess. An existing
+/// service keeps its port, because the user may have chosen it with `--port`.
 fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) {
     let list = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
     let note = |text: String| Some(format!("{text}. Use `--port` to change that."));

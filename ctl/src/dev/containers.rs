@@ -8,7 +8,7 @@ use crate::names::short;
 /// The Docker label with which an agent marks its containers.
 const LABEL: &str = "berth.container-instance";
 
-/// Removes every container of these instances with their volumes, and returns how many containers there were.
+/// Removes every container of these container instances, together with its volumes. Returns the number of containers.
 pub(super) fn remove(instance_ids: &[String], docker_host: Option<&str>) -> Result<usize, Failure> {
     let mut all = Vec::new();
     for id in instance_ids {

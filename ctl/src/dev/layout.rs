@@ -31,10 +31,11 @@ pub(crate) struct Host {
 /// The name of the proxy's binary. If it is not installed, the dev cluster has no load balancers.
 pub(super) const PROXY: &str = "berth-proxy";
 
-/// The ECS cluster of [`Kind::Router`].
+/// The name of the separate ECS cluster in which the [`Kind::Router`] agent registers.
 pub(super) const ROUTER_CLUSTER: &str = "dev-router";
 
-/// The virtual IPs for load balancers whose port is taken by another load balancer. All of 127.0.0.0/8 is local.
+/// The virtual IPs for load balancers whose port is taken by another load balancer. Every address in 127.0.0.0/8
+/// reaches the local machine.
 const ADDRESSES: &str = "127.1.0.0/24";
 
 /// The offset between the ports of successive controllers.

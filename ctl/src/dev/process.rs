@@ -15,8 +15,8 @@ use crate::failure::{Failure, OrUsage as _};
 /// How often to check whether a stopping process has exited.
 const POLL: Duration = Duration::from_millis(50);
 
-/// How often to check a process that cannot be identified. A new process lacks its command line only for microseconds,
-/// and these retries last longer.
+/// The number of attempts to identify a process. A new process lacks its command line in `/proc` only for microseconds,
+/// so the attempts outlast that gap.
 const LOOKS: u32 = 10;
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
@@ -42,8 +42,9 @@ fn find_in(program: &str, own_folder: &Path, path: &OsStr) -> Result<PathBuf, Fa
     })
 }
 
-/// Runs `berth-agent --remove-task-network` to clean up this host's task network. Errors are ignored: the command fails
-/// if another agent still uses the network, or without the privileges that creating it needs.
+/// Runs `berth-agent --remove-task-network` to clean up this host's task network. Errors are ignored, because two
+/// failures are expected: another agent may still use the network, or the user may lack the privileges needed to create
+/// one.
 pub(super) fn remove_task_network() {
     if let Ok(agent) = find("berth-agent") {
         let _ = Command::new(agent).arg("--remove-task-network").stdin(Stdio::null()).output();
@@ -162,7 +163,7 @@ mod tests {
         let script = "echo up; exec sleep 600".to_owned();
         let arguments = ["-c".to_owned(), script, dir.path().display().to_string()];
         let pid = start(Path::new("/bin/sh"), &arguments, &log).expect("the shell starts");
-        // `exec sleep` replaces the command line; only the shell had the directory among its arguments.
+        // `exec sleep` replaces the process's command line, so the data directory is no longer among its arguments.
         let deadline = Instant::now() + Duration::from_secs(10);
         while tail(&log, 1) != "up" && Instant::now() < deadline {
             tokio::task::yield_now().await;

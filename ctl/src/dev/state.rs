@@ -49,8 +49,7 @@ pub(crate) enum Kind {
     Controller {
         port: u16,
         ops_port: u16,
-        /// The port of the AWS API. 0 means any free port, and is the default for state files from before this field
-        /// existed.
+        /// The port of the AWS API, or 0 for any free port. State files written before this field existed default to 0.
         #[serde(default)]
         aws_port: u16,
     },
@@ -58,8 +57,8 @@ pub(crate) enum Kind {
     Agent { zone: String, cpu_units: u64, memory_mib: u64 },
     /// The load balancer proxy, which routes requests to services.
     Proxy,
-    /// An agent in a separate ECS cluster, for a dev cluster that has no other agent. It gives the proxy network routes
-    /// to the `awsvpc` tasks on machines.
+    /// An agent in a separate ECS cluster, used only if the dev cluster has no other agent. It sets up the network
+    /// routes through which the proxy reaches `awsvpc` tasks on the driver's machines.
     Router,
 }
 
@@ -97,7 +96,8 @@ impl State {
         self.members.iter().filter(|member| matches!(member.kind, Kind::Agent { .. }))
     }
 
-    /// Records the container instances in the agents' ready files, and those in `others`.
+    /// Records the container instances that are listed in `others` or in the agents' ready files (the files that agents
+    /// write once they have started).
     pub(crate) fn learn_instances(&mut self, dir: &Path, others: impl IntoIterator<Item = String>) {
         let own: Vec<String> =
             self.members.iter().flat_map(|member| instances_of(&member.ready_file(dir))).collect();
@@ -113,7 +113,8 @@ impl State {
     }
 }
 
-/// Returns the container instances in an agent's ready file, or an empty list if there is no file yet.
+/// Returns the container instances listed in the file that an agent writes when it is ready. The list is empty if there
+/// is no file yet.
 fn instances_of(ready_file: &Path) -> Vec<String> {
     #[derive(Default, Deserialize)]
     struct Ready {
@@ -148,7 +149,7 @@ impl Member {
         dir.join(format!("{}.ready.json", self.name))
     }
 
-    /// Returns whether the process that was started for this member is still running.
+    /// Returns whether this process of the dev cluster is still running.
     pub(crate) fn is_running(&self, dir: &Path) -> bool {
         self.pid.is_some_and(|pid| process::is_running(pid, &self.data_dir(dir)))
     }

@@ -18,8 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The timeout for listing container instances before the dev cluster is removed.
 const LAST_QUESTION: Duration = Duration::from_secs(3);
 
-/// Stops the processes that `chosen` selects. Controllers stop last, so that the others can disconnect cleanly.
-/// Containers and state remain.
+/// Stops the processes that `chosen` selects. Controllers stop last, so that the other processes can disconnect
+/// cleanly. Containers and state remain.
 pub(crate) async fn stop_processes(
     state: &mut State,
     dir: &Path,
@@ -74,8 +74,8 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Records the dev cluster's container instances. Local agents list theirs in ready files, but only the controllers
-/// know of agents that joined from elsewhere.
+/// Records the dev cluster's container instances. Each local agent lists its instances in the file that it writes when
+/// it is ready. Agents that joined from elsewhere are known only to the controllers.
 async fn learn_instances(state: &mut State, dir: &Path) {
     state.learn_instances(dir, []);
     if !state.controllers().any(|member| member.is_running(dir)) {
@@ -105,7 +105,7 @@ fn remove_files(state: &State, dir: &Path) -> Result<(), Failure> {
     for file in ["controller.json", "agent.json", "proxy.json", "admin.json", "ca.pem", "state.json"] {
         gone(std::fs::remove_file(dir.join(file)))?;
     }
-    // This fails if the directory still contains the user's files, which must stay.
+    // Removing the directory fails if it still contains the user's files, which must stay.
     let _ = std::fs::remove_dir(dir);
     Ok(())
 }

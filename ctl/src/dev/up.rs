@@ -28,7 +28,7 @@ pub(crate) const PROFILE: &str = "dev";
 /// How long a dev cluster may take to start. It allows for a slow and busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the leader may take to describe the machine driver.
+/// How long the leader may take to fetch the machine driver's description.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often readiness is checked during startup.
@@ -218,8 +218,8 @@ async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Prog
     }
 }
 
-/// Waits until the leader has described the machine driver, which capacity groups need. A timeout is not an error,
-/// because the rest of the cluster works without it.
+/// Waits until the leader has fetched the machine driver's description, which capacity groups need. A timeout is not an
+/// error, because the rest of the cluster works without the driver.
 async fn await_drivers(session: &Session) -> Result<(), Failure> {
     let deadline = Instant::now() + DRIVER_TIMEOUT;
     while Instant::now() < deadline {

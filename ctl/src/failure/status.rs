@@ -27,7 +27,7 @@ pub(crate) fn from_status(status: &Status) -> Failure {
     }
 }
 
-/// Returns whether the request certainly reached no controller, so that sending it to another one is safe.
+/// Returns whether the request certainly reached no controller, so that resending it to a different controller is safe.
 pub(crate) fn was_not_sent(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {

@@ -18,7 +18,8 @@ const ENTRIES: usize = 65_536;
 const MANIFESTS: usize = 256;
 /// The maximum number of layers in one image.
 const LAYERS: usize = 1_024;
-/// The limit on following a chain of links in an archive. Docker stores a repeated layer as one link to the first copy.
+/// The limit on the length of a chain of links in an archive. Docker stores a repeated layer as one link to the first
+/// copy.
 const LINKS: usize = 8;
 
 /// An image for one platform.
@@ -43,7 +44,7 @@ pub(crate) struct Platform {
 /// An image layer and its position in the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layer {
-    /// The digest of the uncompressed layer, as the configuration states it.
+    /// The digest of the uncompressed layer, as listed in the image configuration.
     pub(crate) diff_id: String,
     pub(crate) extent: Extent,
     pub(crate) compression: Compression,
@@ -64,13 +65,13 @@ pub(crate) enum Compression {
     Zstd,
 }
 
-/// Returns the complete images of an archive, ordered by platform. There is at least one, and at most one for each
-/// platform.
+/// Returns the complete images of an archive, ordered by platform. The result has at least one image, and at most one
+/// image per platform.
 pub(crate) fn read(file: impl Read + Seek) -> io::Result<Vec<Image>> {
     let mut archive = Archive::open(file)?;
     let mut images = archive.oci_images()?;
-    // Prefer `manifest.json`, which `docker load` has always read. It lists only one platform of an image, so the OCI
-    // layout is used if it has several.
+    // Prefer `manifest.json`, which `docker load` has always read. That file lists only one platform of an image, so
+    // use the OCI layout for an image with several platforms.
     if images.len() < 2 {
         let listed = archive.docker_images();
         if images.is_empty() || listed.as_ref().is_ok_and(|listed| !listed.is_empty()) {

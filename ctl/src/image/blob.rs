@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::archive::{Compression, Extent, Layer};
 
-/// Level 3 is about twice as fast as gzip's default of 6, and layers are only a few percent larger. Changing it gives
-/// every image a new digest.
+/// The gzip compression level for layers. Level 3 is about twice as fast as gzip's default of 6, and layers are only a
+/// few percent larger. Changing the level gives every image a new digest.
 const GZIP_LEVEL: u32 = 3;
 /// The size of the chunks that are fed to the compressor. It must not change: the compressed bytes, and so the digests,
 /// depend on it.
@@ -54,8 +54,8 @@ impl Blob {
         Ok(Self { descriptor: Descriptor::of(bytes), file: Arc::new(file), offset: 0 })
     }
 
-    /// Returns the blob of a layer. A compressed layer is used as it is; any other is verified and compressed into a
-    /// temporary file.
+    /// Returns the blob of a layer. A compressed layer is used unchanged. An uncompressed layer is verified, and then
+    /// compressed into a temporary file.
     pub(super) fn of_layer(archive: Arc<File>, layer: &Layer) -> io::Result<Self> {
         if layer.compression != Compression::None {
             let (descriptor, _) = copy(&archive, layer.extent, io::sink())?;

@@ -1,4 +1,4 @@
-//! Caches the digests of compressed layers, so that a layer that the registry already has is not compressed again.
+//! Caches the digests of compressed layers, to avoid recompressing layers that are already in the registry.
 //!
 //! The cache only saves time: a missing or damaged file is an empty cache, and concurrent runs may lose entries.
 
@@ -22,7 +22,8 @@ pub(super) struct Entry {
     /// The digest of the layer in the local archive.
     pub(super) local_digest: String,
     pub(super) blob: Descriptor,
-    /// The repository to which the layer was last pushed. Another repository can mount it from there.
+    /// The repository to which the layer was last pushed. A push to another repository can mount the layer from there
+    /// instead of uploading it.
     pub(super) repository: String,
 }
 

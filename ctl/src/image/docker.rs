@@ -35,7 +35,7 @@ pub(super) async fn architecture() -> Result<String, Failure> {
 
 /// Exports one local image to an unnamed temporary file.
 pub(super) async fn save(image: &str) -> Result<File, Failure> {
-    // Save the image by ID, because `docker save` would export all tags of a name that has no tag.
+    // Save the image by ID. Given a name without a tag, `docker save` would export every tag of that name.
     let id = query("docker image inspect", &["image", "inspect", "--format", "{{.Id}}", "--", image]).await?;
     let file = temporary_file()?;
     run("docker save", command(&["save", &id]), Sink::File(&file), SAVE_TIMEOUT).await?;

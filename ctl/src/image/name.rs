@@ -23,8 +23,8 @@ const REPOSITORY_LENGTH: std::ops::RangeInclusive<usize> = 2..=256;
 /// The valid lengths of an image tag. Source: the OCI distribution specification.
 const TAG_LENGTH: std::ops::RangeInclusive<usize> = 1..=128;
 
-/// Returns the name of the repository for a service's builds. It starts with the cluster name, because a deployer's
-/// permissions cover only such names.
+/// Returns the name of the repository for a service's builds. The name starts with the cluster name, because the
+/// deployer role's permissions cover only repositories with that prefix.
 pub(crate) fn of_service(cluster: &str, service: &str) -> String {
     let component = |name: &str| {
         let name = name.to_ascii_lowercase();

@@ -33,8 +33,8 @@ impl Architecture {
         }
     }
 
-    /// Returns the architecture of the cluster's hosts, or of its capacity groups if it has no hosts. If both
-    /// architectures or neither are found, returns `local`, which builds without emulation.
+    /// Returns the architecture of the cluster's hosts, or of its capacity groups if it has no hosts. If that gives no
+    /// single architecture, returns `local`, for which Docker builds without emulation.
     pub(super) async fn of_cluster(session: &Session, local: Self) -> Result<Self, Failure> {
         let other = if local == Self::Amd64 { Self::Arm64 } else { Self::Amd64 };
         if local.has_hosts(session).await? {
@@ -43,7 +43,7 @@ impl Architecture {
         if other.has_hosts(session).await? {
             return Ok(other);
         }
-        // Older controllers have no capacity groups, so an error counts as no groups.
+        // Older controller releases have no capacity groups, so an error counts as no groups.
         let response =
             session.client.call(ListCapacityGroupsRequest { cluster: session.cluster.clone() }).await;
         let offered = response.into_iter().flat_map(|it| it.groups).flat_map(|group| group.architectures);

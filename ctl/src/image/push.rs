@@ -63,8 +63,8 @@ struct Transfer<'a> {
     mode: Mode,
     cache: RefCell<Cache>,
     progress: RefCell<Progress>,
-    /// The progress line of each active layer, by its short ID. `None` without a terminal, where only results are
-    /// printed.
+    /// The progress line of each active layer, by the layer's short ID. `None` if there is no terminal, in which case
+    /// only results are printed.
     active: Option<RefCell<BTreeMap<String, String>>>,
 }
 
@@ -145,8 +145,8 @@ impl Transfer<'_> {
 
     async fn layer(&self, source: &Source, layer: &Layer) -> Result<PushedLayer, Failure> {
         let id = short_digest(&layer.diff_id);
-        // A layer that is already compressed is pushed as it is. Its diff ID is not verified, so it must not be used as
-        // the cache key.
+        // A layer that is already compressed is pushed unchanged. Its diff ID (the digest of the uncompressed layer) is
+        // not verified, so that ID must not be used as the cache key.
         let is_plain = layer.compression == Compression::None;
         let key = |blob: &Descriptor| if is_plain { layer.diff_id.clone() } else { blob.digest.clone() };
         let cached = self.cache.borrow().get(&layer.diff_id);
@@ -175,8 +175,8 @@ impl Transfer<'_> {
         Ok(PushedLayer { blob, uploaded })
     }
 
-    /// Returns true if the repository already has the blob, or can mount it from the repository to which it was last
-    /// pushed.
+    /// Returns true if the blob needs no upload: either the repository already has it, or it can be mounted from the
+    /// repository of its last push.
     async fn reuse(&self, blob: &Descriptor, last: Option<&Entry>) -> Result<bool, Failure> {
         if self.repository.has_blob(blob).await? {
             return Ok(true);

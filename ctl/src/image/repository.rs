@@ -12,7 +12,8 @@ use crate::client::{Client, Operation};
 use crate::context::Session;
 use crate::failure::{Exit, Failure, OrUsage as _};
 
-/// The exceptions that mean that an upload must restart: it was lost with a failed controller, or a part arrived twice.
+/// The ECR exceptions after which an upload must restart. Either the upload was lost when a controller failed, or a
+/// part arrived twice.
 const INTERRUPTED: [&str; 3] = ["UploadNotFoundException", "InvalidLayerPartException", "ServerException"];
 
 /// A repository that may not exist yet.
@@ -41,7 +42,7 @@ impl Repository {
         self.found.is_some()
     }
 
-    /// Whether every tag can be moved to another image.
+    /// Returns whether the repository's tags are all mutable, so that any tag can be moved to another image.
     pub(super) fn is_mutable(&self) -> bool {
         self.found.as_ref().is_none_or(|found| found.image_tag_mutability() == "MUTABLE")
     }

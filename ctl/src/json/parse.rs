@@ -45,7 +45,8 @@ impl fmt::Display for Mistakes {
 
 impl std::error::Error for Mistakes {}
 
-/// The field that the error suggests when a user passes a plain list of containers in place of a task definition.
+/// The field to suggest in the error message when a user passes a plain list of containers instead of a task
+/// definition.
 const CONTAINERS: &str = "containerDefinitions";
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 
 use super::{Described, is_bare_list, spelling, to_dynamic};
 
-/// A message that serialises as AWS-shaped JSON.
+/// A protobuf message that serialises as AWS-style JSON.
 pub(crate) struct Rendered(DynamicMessage);
 
 /// Wraps a message so that any serde format can serialise it.
@@ -135,7 +135,7 @@ impl Serialize for Single<'_> {
 fn enumeration<S: Serializer>(kind: &Kind, number: i32, serializer: S) -> Result<S::Ok, S::Error> {
     match kind.as_enum().and_then(|kind| kind.get_value(number)) {
         Some(value) => serializer.serialize_str(&spelling(&value)),
-        // A newer controller sent an enum value that this binary does not know.
+        // A controller of a newer release sent an enum value that this CLI does not know.
         None => serializer.serialize_str(&format!("UNKNOWN_{number}")),
     }
 }

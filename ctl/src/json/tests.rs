@@ -43,8 +43,8 @@ fn task_definitions(dir: &Path) -> Vec<(String, Value)> {
     all
 }
 
-/// Returns whether AWS would also reject the collected document: for a quoted number, a field of another request, or
-/// the Windows network mode.
+/// Returns whether AWS would also reject a sample task definition with these parse errors. AWS rejects a quoted number,
+/// a field of another request, and the Windows network mode.
 fn is_refused_by_aws_too(mistakes: &str) -> bool {
     let known = [
         ".containerPort: expected an integer",

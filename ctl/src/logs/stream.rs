@@ -34,7 +34,7 @@ pub(crate) struct Start {
     pub(crate) since: Option<Duration>,
 }
 
-/// The maximum number of consecutive reconnects without a new chunk before following a log fails.
+/// The maximum number of consecutive reconnects that deliver no new log chunk. After that, following the log fails.
 const MAX_LOSSES: u32 = 5;
 
 struct Follower {

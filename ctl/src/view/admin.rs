@@ -91,8 +91,8 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
     table
 }
 
-/// Returns one line for each quarantined or failing key. For a reconciler that has recovered, the line shows its last
-/// error.
+/// Returns one line for each resource that a reconciler has quarantined or is failing to reconcile. For a reconciler
+/// that has recovered, returns a line with its last error.
 pub(crate) fn failures(reconcilers: &[Reconciler]) -> String {
     let mut lines = String::new();
     for reconciler in reconcilers {

@@ -30,7 +30,7 @@ pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
     table
 }
 
-/// The role of a key, with the cluster or the user that determines its rights.
+/// Formats the role of an access key, with the cluster or the user that determines the key's permissions.
 pub(crate) fn role(key: &AccessKey) -> String {
     match (&key.cluster, &key.user) {
         (Some(cluster), _) => format!("{} ({cluster})", key.role),

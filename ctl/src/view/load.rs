@@ -7,10 +7,11 @@ use indicatif::BinaryBytes;
 
 use crate::table::{Cell, Keep, Surface, Table, Tone};
 
-/// Usage as a percentage of the reservation is highlighted as busy from `BUSY`, and as bad from `SHORT`.
+/// Thresholds for highlighting usage, in percent of the reservation. Usage is shown as busy from `BUSY` upwards, and as
+/// bad from `SHORT` upwards.
 const BUSY: f64 = 80.0;
 const SHORT: f64 = 100.0;
-/// The minimum number of rows shown of the service table and of the task table, however short the terminal is.
+/// The minimum number of rows that the service table and the task table each show, however short the terminal is.
 const FEWEST_ROWS: usize = 3;
 /// The number of lines on a page that are not table rows: the cluster summary, two table headers, an empty line and two
 /// counts of omitted rows.

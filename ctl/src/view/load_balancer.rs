@@ -48,8 +48,8 @@ pub(crate) fn table(all: &[Known]) -> Table {
     table
 }
 
-/// Returns the address at which clients reach a load balancer: its virtual IP if it has one, otherwise the first host
-/// address that it is restricted to, otherwise its DNS name.
+/// Returns the address at which clients reach a load balancer. In order of preference, this is its virtual IP, the
+/// first host address to which it is restricted, or its DNS name.
 pub(crate) fn address(balancer: &LoadBalancer) -> &str {
     let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
     let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();

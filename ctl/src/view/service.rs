@@ -172,8 +172,8 @@ fn deployments(deployments: &[Deployment], now_unix_ms: i64) -> Table {
     table
 }
 
-/// Describes when a deployment that is backing off after task failures starts its next tasks. Returns `None` if it is
-/// not backing off.
+/// Describes when a deployment will start its next tasks, if it is backing off after task failures. Otherwise returns
+/// `None`.
 fn waiting(deployment: &Deployment, now_unix_ms: i64) -> Option<String> {
     let at = deployment.next_attempt_at.as_ref()?;
     let left = span_ms(unix_ms(at) - now_unix_ms);

@@ -45,7 +45,7 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
 }
 
 /// Returns the ARN of the container instance that the task was placed on. Prefers `placed_on_arn`, because ECS omits
-/// `container_instance_arn` for some tasks, but older controllers send only the latter.
+/// `container_instance_arn` for some tasks. Older controller releases send only `container_instance_arn`.
 pub(crate) fn place(task: &Task) -> &str {
     task.placed_on_arn.as_deref().unwrap_or_else(|| task.container_instance_arn())
 }
@@ -75,7 +75,7 @@ fn health(health: HealthStatus) -> Cell {
     }
 }
 
-/// Every port the task can be reached at: `8080->80, 5353->53/udp`.
+/// Formats every port at which the task can be reached, such as `8080->80, 5353->53/udp`.
 pub(crate) fn ports(task: &Task) -> String {
     let bindings = task.containers.iter().flat_map(|container| &container.network_bindings);
     let mut ports: Vec<String> = bindings.map(port).collect();

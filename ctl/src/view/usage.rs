@@ -66,7 +66,7 @@ pub(crate) fn pulls(pulls: &[ImagePull], now_unix_ms: i64) -> Vec<String> {
     pulls.iter().map(line).collect()
 }
 
-/// CPU units used on average over these samples.
+/// Returns the average number of CPU units used over these samples.
 fn cpu_units(samples: &[UsageSample]) -> u64 {
     let used_us: u64 = samples.iter().map(|sample| sample.cpu_us).sum();
     let over_us: u64 = samples.iter().map(|sample| u64::from(sample.period_ms) * 1_000).sum();

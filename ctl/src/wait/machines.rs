@@ -17,8 +17,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Machines {
     note: String,
     read_at: Option<Instant>,
-    /// True if the cluster has no Auto Scaling groups, the controller is too old to list them, or the caller is not
-    /// allowed to.
+    /// True if there are no Auto Scaling groups to report on: the cluster has none, the controller's release is too old
+    /// to list them, or the caller may not list them.
     is_unavailable: bool,
 }
 

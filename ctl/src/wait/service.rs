@@ -20,12 +20,13 @@ use crate::shift::Shifts;
 use crate::time::unix_ms;
 use crate::view::service::{lost, primary, timed_event_line};
 
-/// Events from this long before the wait began are shown too, so that slight clock skew between the CLI and the
-/// controller does not hide the events caused by the preceding request.
+/// How long before the start of the wait an event may be dated and still be shown. This margin prevents slight clock
+/// skew between the CLI and the controller from hiding the events of the preceding request.
 const CLOCKS_DIFFER_MS: i64 = 1_000;
 
-/// Without a circuit breaker the scheduler retries for ever, so a wait gives up after this many consecutive failed
-/// attempts. With the scheduler's backoff, an application has half a minute for its dependencies to come up.
+/// The number of consecutive failed attempts to start tasks after which the CLI stops waiting. Without a circuit
+/// breaker, the scheduler itself retries for ever. With the scheduler's backoff, these attempts give an application's
+/// dependencies half a minute to come up.
 const FAILED_ATTEMPTS: i32 = 7;
 
 /// The result of checking whether a service has become stable.
@@ -70,7 +71,8 @@ pub(crate) async fn until_stable(
     follow(context, session, names, timeout, watches).await
 }
 
-/// Waits for the deployment that a request returned. It may already have been rolled back before the first poll.
+/// Waits for the deployment that a request returned. The deployment may already have been rolled back before the first
+/// poll.
 pub(crate) async fn until_deployed(
     context: &Context,
     session: &Session,
@@ -251,7 +253,8 @@ impl Watch {
             service.deployment_configuration.as_ref().and_then(|own| own.deployment_circuit_breaker.as_ref());
         let has_breaker = breaker.is_some_and(|breaker| breaker.enable()) && !is_complete(primary);
         let attempts = primary.failed_attempts();
-        // At least one attempt must fail during the wait, because the cause of earlier failures may have been fixed.
+        // Give up only if at least one attempt has failed during the wait, because the cause of earlier failures may
+        // have been fixed.
         if !has_breaker && attempts >= FAILED_ATTEMPTS && attempts > wanted.failed_attempts() {
             let reason = primary.last_failure_reason();
             return Verdict::Failed(format!("its tasks failed {attempts} times in a row: {reason}"));
@@ -287,7 +290,7 @@ impl Watch {
 
 fn is_stable(service: &Service) -> bool {
     let [only] = service.deployments.as_slice() else { return false };
-    // Older controllers do not report `steady`.
+    // Older controller releases do not report the `steady` field.
     let is_healthy =
         service.steady.unwrap_or_else(|| only.rollout_state() != DeploymentRolloutState::InProgress);
     is_healthy && service.running_count() == service.desired_count()

@@ -21,8 +21,8 @@ pub(super) struct Domain {
     pub(super) uuid: String,
     /// The state as `virsh domstate --reason` prints it, for example `shut off (crashed)`.
     state: String,
-    /// Berth's metadata, or `None` if Berth did not create the domain. A cloned domain has the metadata but a different
-    /// UUID, so it also gets `None`.
+    /// Berth's metadata, or `None` if Berth did not create the domain. It is also `None` for a clone of a Berth domain,
+    /// which has the metadata but a different UUID.
     pub(super) record: Option<Record>,
 }
 
@@ -108,8 +108,8 @@ pub(super) fn parse(output: &str) -> Vec<Domain> {
     domains.collect()
 }
 
-/// Parses arbitrary `virsh` output, and panics if a domain is accepted as a machine although its UUID does not match
-/// the machine's token.
+/// Parses arbitrary `virsh` output, for fuzzing. Panics if the parser accepts a domain whose UUID does not match its
+/// machine token.
 pub fn fuzz(output: &str) {
     for domain in parse(output) {
         let own = domain.uuid.clone();

@@ -56,7 +56,8 @@ pub(super) async fn attach(subnet: Subnet, host: u8, pid: i32) -> Result<(), Err
     script(subnet, &["attach", &host.to_string(), &pid.to_string()]).await
 }
 
-/// Removes a machine's network link. The kernel would remove it too, but only some time after the machine has stopped.
+/// Removes a machine's network link. The kernel would also remove the link, but only some time after the machine has
+/// stopped.
 pub(super) async fn detach(subnet: Subnet, owner: &Path, host: u8) -> Result<(), Error> {
     if !subnet.belongs_to(owner) {
         return Ok(());

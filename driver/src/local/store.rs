@@ -22,8 +22,8 @@ const PID: &str = "init.pid";
 /// A marker file that is written once the machine no longer depends on the call that created it.
 const BOOTED: &str = "booted";
 const DELETING: &str = "deleting";
-/// A marker file that retains the network while there are no machines. Its name is not a valid token, so it cannot
-/// clash with a machine's directory.
+/// A marker file that keeps the network in place while there are no machines. Its name is not a valid machine token, so
+/// it cannot clash with a machine's directory.
 const PINNED: &str = "network.pinned";
 
 pub(super) struct Store(PathBuf);
@@ -104,7 +104,8 @@ impl Store {
         self.0.join(PINNED).exists()
     }
 
-    /// Removes the network pin and the state directory. The directory stays if it contains other files.
+    /// Removes the marker file that keeps the network in place, and the state directory. The directory stays if it
+    /// contains other files.
     pub(super) fn remove(&self) -> Result<(), Error> {
         let pin = self.0.join(PINNED);
         optional(fs::remove_file(&pin)).map_err(failed("remove", &pin))?;
@@ -230,8 +231,8 @@ impl Files {
     }
 }
 
-/// Returns the system's boot id and the start time of a live process, which distinguish it from a later process with
-/// the same PID.
+/// Returns the system's boot id and the start time of a live process. Together they distinguish the process from a
+/// later process with the same PID.
 fn identity(pid: i32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // Read the process state and start time: fields 3 and 22 in proc_pid_stat(5).

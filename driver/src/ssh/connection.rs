@@ -42,8 +42,8 @@ const DEFAULT_OPTIONS: [&str; 3] = ["ConnectTimeout=10", "ServerAliveInterval=10
 
 /// The messages that `ssh` prints when it reached the server, but host key verification or authentication failed.
 const REJECTIONS: [&str; 2] = ["Host key verification failed", "Permission denied ("];
-/// The messages that `ssh` prints when it fails before connecting. They do not indicate whether the machine is powered
-/// on.
+/// The messages that `ssh` prints when it fails locally, before connecting. They do not indicate whether the machine is
+/// powered on.
 const LOCAL_FAULTS: [&str; 2] = ["No user exists for uid", "command-line"];
 
 pub(super) struct Connection {
@@ -81,7 +81,8 @@ pub(super) enum Failure {
     Other(Error),
 }
 
-/// Parses arbitrary output, and panics if a machine is considered free without having reported that status.
+/// Parses arbitrary output of a pool machine, for fuzzing. Panics if the parser considers a machine free that did not
+/// report being free.
 pub fn fuzz(output: &str) {
     let is_free = matches!(status(&Member::default(), output), Ok(Status::Free));
     assert!(!is_free || output.contains("berth-machine: free"));
@@ -123,8 +124,8 @@ impl Connection {
         status(member, &self.call(member, "", &["report"], READ_TIMEOUT).await?)
     }
 
-    /// Claims the machine if it is free. Then starts `berth join` if the claim belongs to this token and the host has
-    /// not joined.
+    /// Claims the pool machine for this request token if the machine is free. Then starts `berth join` if the token
+    /// holds the claim and the host has not joined.
     pub(super) async fn acquire(
         &self,
         member: &Member,
@@ -138,7 +139,8 @@ impl Connection {
         status(member, &self.call(member, &claim.token, &words, WRITE_TIMEOUT).await?)
     }
 
-    /// Removes the Berth host and the claim from the machine, if the claim belongs to this token.
+    /// Removes the Berth host from the pool machine and frees the machine, provided that it is claimed for this request
+    /// token.
     pub(super) async fn release(
         &self,
         member: &Member,

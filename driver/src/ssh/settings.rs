@@ -12,7 +12,7 @@ use crate::{bootstrap, shape};
 
 /// The maximum size of a pool. It is limited because `create` and `list` connect to every machine.
 const MACHINES: usize = 256;
-/// The default time that a machine may take to boot. It is one minute less than the default timeout of `create`.
+/// The default time that a machine may take to boot. It is one minute shorter than the default timeout of `create`.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Deserialize)]
@@ -86,7 +86,7 @@ impl Settings {
         members.collect()
     }
 
-    /// Returns one `Shape` for each combination of shape and zone that has machines.
+    /// Returns one `Shape` for each combination of machine type and zone that has machines in the pool.
     pub(super) fn shapes(&self, members: &[Member]) -> Vec<Shape> {
         let mut shapes = Vec::new();
         for shape in shape::list(&self.shapes) {

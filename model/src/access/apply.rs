@@ -29,7 +29,8 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
     APPLIED
 }
 
-/// Puts the existing roles into audit mode if raising the feature level to `level` begins enforcement.
+/// Puts the existing roles into audit mode if raising the feature level to `level` turns on the enforcement of IAM
+/// policies.
 pub(crate) fn begin_audit(context: &mut Context<'_, Installation>, level: u32) {
     if context.state.level < LEVEL && level >= LEVEL {
         let names: Vec<String> = context.state.role_names().into_iter().map(str::to_owned).collect();

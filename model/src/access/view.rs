@@ -51,8 +51,8 @@ impl Installation {
             || match self.access.audited.get(name) {
                 None => false,
                 Some(Some(id)) => role.is_some_and(|role| role.id == *id),
-                // The role did not exist when audit mode began. If a user has since created it with a policy, they
-                // intend that policy to be enforced.
+                // The role did not exist when audit mode began. If a user has since created the role with a policy,
+                // assume that the policy is meant to be enforced.
                 Some(None) => !role.is_some_and(Role::has_policies),
             }
     }

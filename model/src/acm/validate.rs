@@ -18,8 +18,8 @@ use crate::validate::{Accepted, Admission, Decided, Listed};
 
 /// The maximum number of domain names in a certificate. Source: ACM user guide, "Quotas".
 const NAMES: usize = 10;
-/// The key algorithm of every requested certificate. AWS's default, `AWS_KEY_ALGORITHM`, is also accepted in requests
-/// but only echoed.
+/// The key algorithm of every requested certificate. Requests may also name AWS's default, `AWS_KEY_ALGORITHM`, but
+/// that value is only echoed in responses.
 const KEY_ALGORITHM: &str = "EC_prime256v1";
 const AWS_KEY_ALGORITHM: &str = "RSA_2048";
 const NOT_EXPORTABLE: &str = "DISABLED";
@@ -28,10 +28,10 @@ const LOGGED: &str = "ENABLED";
 /// The maximum page size. Source: ACM API, `ListCertificates.MaxItems`.
 const MOST_PER_PAGE: i32 = 1_000;
 
-/// A certificate to import, already parsed and with its private key sealed.
+/// A certificate to import, already parsed and with its private key encrypted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Brought {
-    /// The certificate's id, which is part of the encryption context of its sealed key.
+    /// The certificate's id, which is part of the encryption context of its private key.
     pub id: String,
     /// The details parsed from the certificate.
     pub spec: pb::CertificateDetail,
@@ -39,7 +39,7 @@ pub struct Brought {
     pub body_pem: String,
     /// The chain of CA certificates, in PEM format.
     pub chain_pem: String,
-    /// The private key, encrypted with the installation's sealing key.
+    /// The private key, encrypted with the installation's encryption key (the sealing key).
     pub sealed_key: Vec<u8>,
 }
 

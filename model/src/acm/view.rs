@@ -6,7 +6,8 @@ use crate::state::{Installation, State};
 // === impl Installation ===
 
 impl Installation {
-    /// Returns the private CA, or `None` until it is created for its first certificate.
+    /// Returns the private CA, or `None` if it does not exist yet. The CA is created when it has to issue its first
+    /// certificate.
     pub fn private_ca(&self) -> Option<&super::PrivateCa> {
         self.private_ca.as_ref()
     }

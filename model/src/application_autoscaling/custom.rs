@@ -19,13 +19,14 @@ use crate::core::wire::Wire;
 /// The number of consecutive minutes above the target that trigger a scale-out. Source: ECS developer guide, on the
 /// alarms of target tracking policies.
 pub const HIGH: u32 = 3;
-/// The number of consecutive minutes below the target that trigger a scale-in. Source: as for [`HIGH`].
+/// The number of consecutive minutes below the target that trigger a scale-in. Source: ECS developer guide, as for
+/// [`HIGH`].
 pub const LOW: u32 = 15;
 /// How long after the end of a minute its data points are assumed to have arrived.
 const LATE: Duration = Duration::from_secs(10);
 
-/// Evaluates a target tracking policy on a custom metric. Returns the policy's vote, and the metric's recent average
-/// for display.
+/// Evaluates a target tracking policy on a custom metric. Returns the policy's scaling decision, and the metric's
+/// recent average for display.
 pub fn judge(
     tracking: &Tracking,
     queries: &[Wire<watch::MetricDataQuery>],

@@ -1,6 +1,6 @@
-//! Plans the desired count of a service from its target tracking policies and scheduled actions.
+//! Plans changes to the desired count of a service, from its target tracking policies and scheduled actions.
 //!
-//! Load samples come from outside the Raft log. Until they have been reported, policies change nothing.
+//! Load samples come from outside the Raft log. Until samples have been reported, policies change nothing.
 
 use crate::application_autoscaling::sample::Sample;
 use crate::application_autoscaling::target_tracking::{Outcome, Situation, Vote, agree};
@@ -112,8 +112,8 @@ impl Scaler<'_> {
         (!newest.is_some_and(is_known)).then(|| self.scaling(activity))
     }
 
-    /// Returns the vote, or `Vote::Stay` if scaling in that direction is suspended. A deployment in progress also
-    /// blocks scale-in.
+    /// Returns a policy's scaling decision, or `Vote::Stay` if scaling in that direction is suspended. A deployment in
+    /// progress also blocks scale-in.
     fn allowed(&self, vote: Vote) -> Vote {
         let is_deploying = self.service.deployments.len() > 1
             || self.service.primary().is_some_and(|primary| primary.rollout == Rollout::InProgress);

@@ -42,9 +42,9 @@ pub struct Load {
 /// The range in which a metric's true value lies, given that some tasks may not have reported their usage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Span {
-    /// The value if the tasks without a report use nothing.
+    /// The metric's value if the tasks without a usage report use nothing.
     pub least: f64,
-    /// The value if the tasks without a report use their whole reservation.
+    /// The metric's value if the tasks without a usage report use their whole reservation.
     pub most: f64,
 }
 

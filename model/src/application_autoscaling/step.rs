@@ -15,7 +15,8 @@ pub struct Steps {
     pub steps: Vec<Step>,
     /// The minimum number of tasks that a percentage adjustment adds or removes (`MinAdjustmentMagnitude`).
     pub least: u32,
-    /// How long the policy's previous adjustment counts towards its next one.
+    /// The cooldown: for this long after an adjustment, the policy's next adjustment takes the earlier one into
+    /// account.
     pub cooldown: Duration,
     /// How the alarm's latest data points are combined into one value.
     pub aggregation: Aggregation,
@@ -128,12 +129,13 @@ impl Steps {
         u32::try_from(count.max(0)).unwrap_or(u32::MAX)
     }
 
-    /// Whether a step applies at this distance from the threshold.
+    /// Returns whether any step applies when the metric is `distance` from the alarm threshold.
     pub fn covers(&self, distance: f64) -> bool {
         self.steps.iter().any(|step| step.holds(distance))
     }
 
-    /// Returns the signed distance of the alarm's latest data points, once aggregated, from its threshold.
+    /// Aggregates the alarm's latest data points into one value, and returns that value's signed distance from the
+    /// alarm threshold.
     pub fn distance(&self, alarm: &Alarm) -> Option<f64> {
         let Subject::Figures(watch) = &alarm.subject else { return None };
         let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
@@ -159,8 +161,8 @@ impl Steps {
 // === impl Step ===
 
 impl Step {
-    /// Returns whether the step's interval contains `distance`. At or above the threshold the lower bound is inclusive;
-    /// below it the upper bound is.
+    /// Returns whether the step's interval contains `distance`. For a metric at or above the alarm threshold, the lower
+    /// bound is inclusive. For a metric below the threshold, the upper bound is inclusive.
     fn holds(&self, distance: f64) -> bool {
         let (lower, upper) = (self.lower.unwrap_or(f64::NEG_INFINITY), self.upper.unwrap_or(f64::INFINITY));
         if distance >= 0.0 {

@@ -77,8 +77,8 @@ struct Point {
     at: Timestamp,
     /// The upper estimate of the metric, as a fraction of its target value.
     part: f64,
-    /// The number of tasks that would bring the metric to its target. Under constant load, it does not change as tasks
-    /// start and stop.
+    /// The number of tasks that would bring the metric to its target. Under constant load, this number does not change
+    /// as tasks start and stop.
     needed: Span,
 }
 
@@ -88,8 +88,8 @@ pub(super) fn count(needed: f64) -> u32 {
     (needed - 1e-9).ceil().clamp(0.0, f64::from(u32::MAX)) as u32
 }
 
-/// Combines the votes of all policies, each paired with its `only_out` flag. Any policy can scale out, but scaling in
-/// requires every policy that allows scale-in to agree.
+/// Combines the scaling decisions of all policies, each paired with its `only_out` flag. Any one policy can scale the
+/// service out. Scaling in needs the agreement of every policy that allows scale-in.
 pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
     let outs = votes.iter().enumerate().filter_map(|(at, (vote, _))| match vote {
         Vote::Out(count) => Some((*count, at)),
@@ -116,7 +116,7 @@ pub fn agree(votes: &[(Vote, bool)], desired: u32, bounds: Bounds) -> Outcome {
 // === impl Tracking ===
 
 impl Tracking {
-    /// Evaluates the policy. Returns its vote, and the metric's recent average for display.
+    /// Evaluates the policy. Returns its scaling decision, and the metric's recent average for display.
     pub fn judge(&self, situation: &Situation<'_>) -> (Vote, f64) {
         let points: Vec<Point> = situation.samples.iter().filter_map(|sample| self.point(sample)).collect();
         let newest = points.last().filter(|newest| situation.now.since(newest.at) <= FRESH);
@@ -137,14 +137,15 @@ impl Tracking {
         Some(Point { at: sample.at, part: span.most / self.target, needed })
     }
 
-    /// Votes to scale out towards `needed` tasks, unless a recent scale-out prevents it.
+    /// Returns a decision to scale out towards `needed` tasks, unless a recent scale-out prevents it.
     pub(super) fn rise(&self, needed: f64, situation: &Situation<'_>) -> Vote {
         let most = situation.desired.saturating_mul(2).max(situation.desired.saturating_add(LEAP));
         let count = count(needed);
         let last = situation.last_out.map(|last| (situation.now.since(last.at), last.to));
         match last {
             Some((ago, _)) if ago < LEAP_PERIOD => Vote::Stay,
-            // During the cooldown, scale out only if more tasks are needed than the previous scale-out set.
+            // During the cooldown, scale out only if the needed count exceeds the count that the previous scale-out
+            // set.
             Some((ago, to)) if ago < self.out_cooldown && count <= to => Vote::Stay,
             _ => Vote::Out(count.min(most)),
         }
@@ -155,7 +156,8 @@ impl Tracking {
         situation.last_in.is_some_and(|last| situation.now.since(last.at) < self.in_cooldown)
     }
 
-    /// Votes to scale in if fewer tasks would have been enough throughout the sample window.
+    /// Returns a decision to scale in if fewer tasks than the desired count would have been enough throughout the
+    /// sample window.
     fn fall(&self, points: &[Point], newest: &Point, situation: &Situation<'_>) -> Vote {
         let is_whole = points.first().is_some_and(|first| newest.at.since(first.at) + FRESH >= WINDOW);
         if !is_whole {

@@ -254,8 +254,8 @@ fn find<'a>(reference: Reference<'_>, view: &'a State) -> Result<&'a Target, Api
     view.autoscaling().target(&key).ok_or_else(|| missing("scalable target registered", &key, ""))
 }
 
-/// Returns all scalable targets, or none if the request filters on a namespace or dimension other than that of ECS
-/// services.
+/// Returns all scalable targets. Returns none if the request filters on a namespace or dimension that ECS services do
+/// not use.
 fn here<'a>(
     namespace: Option<&str>,
     dimension: Option<&str>,

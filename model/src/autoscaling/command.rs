@@ -15,8 +15,8 @@ use crate::core::time::Timestamp;
 /// A change to the EC2 Auto Scaling state. `.into()` wraps it in the top-level command for the Raft log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates a group if its `generation` is 0, and otherwise replaces the stored group with that generation. Also
-    /// clears any launch backoff.
+    /// Creates a group if its `generation` is 0. Otherwise replaces the stored group, which must have that generation.
+    /// Also clears any launch backoff.
     PutGroup(Box<Group>),
     /// Removes a group that has no machines, with its activities, refreshes, policies and scheduled actions.
     RemoveGroup(String),
@@ -42,8 +42,8 @@ pub enum Command {
     },
     /// Starts an instance refresh, unless one is in progress.
     StartRefresh { group: String, refresh: Box<Refresh> },
-    /// Ends the instance refresh in progress. Machines that it marked for removal but that are not draining yet stay in
-    /// service.
+    /// Ends the instance refresh in progress. A machine that the refresh marked for removal stays in service if it has
+    /// not started draining.
     EndRefresh {
         group: String,
         /// The id of the instance refresh.
@@ -57,12 +57,13 @@ pub enum Command {
         group: String,
         /// The cluster that new machines join. See `Status::cluster`.
         cluster: Option<ClusterName>,
-        /// The machine that consolidation would remove, and since when. See `Status::candidate`.
+        /// The machine whose tasks would fit on the other machines, and the time since which they would. See
+        /// `Status::candidate`.
         candidate: Option<(String, Timestamp)>,
     },
     /// Changes a scaling policy or a scheduled action.
     Scaling(scaling::Command),
-    /// Records the shapes and images that a driver offers. Valid only in the installation's home region.
+    /// Records the machine types and images that a driver offers. Valid only in the installation's home region.
     PutDriver(Box<Driver>),
     /// Removes a driver that was dropped from the configuration. Valid only in the installation's home region.
     RemoveDriver(String),

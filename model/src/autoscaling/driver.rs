@@ -20,11 +20,11 @@ pub struct Driver {
     pub kind: String,
     /// Whether this driver is used by groups that do not name a driver.
     pub is_default: bool,
-    /// The machine shapes that the driver offers. Empty until its `describe` call has succeeded once.
+    /// The machine types that the driver offers. Empty until its `describe` call has succeeded once.
     pub shapes: Vec<Shape>,
     /// The names of the driver's machine images. The first is the default.
     pub images: Vec<String>,
-    /// Maps EC2 instance types to the driver's shape names.
+    /// Maps EC2 instance types to the names of the driver's machine types.
     pub instance_types: BTreeMap<String, String>,
     /// Whether the driver's machines run user data. If not, only the `ECS_` settings in the user data take effect.
     pub runs_user_data: bool,
@@ -38,7 +38,7 @@ pub struct Driver {
 /// A machine size that a driver offers, comparable to an EC2 instance type.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
-    /// The shape's name, which is unique within its driver.
+    /// The name of the machine type, which is unique within its driver.
     pub name: String,
     /// 1024 CPU units are one core.
     pub cpu_units: u32,
@@ -48,18 +48,18 @@ pub struct Shape {
     pub gpus: u32,
     /// The CPU architecture: `x86_64` or `arm64`.
     pub architecture: String,
-    /// The zones that offer this shape. Empty means every zone.
+    /// The zones that offer this machine type. Empty means every zone.
     pub zones: Vec<String>,
-    /// The price, relative to the driver's other shapes.
+    /// The price, relative to the driver's other machine types.
     pub price: Option<f64>,
-    /// The maximum number of machines of this shape, if there is a limit.
+    /// The maximum number of machines of this type, if there is a limit.
     pub max: Option<u32>,
 }
 
 /// The category of a driver error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorCode {
-    /// The provider has no capacity for the requested shape in the requested zone.
+    /// The provider has no capacity for the requested machine type in the requested zone.
     Capacity,
     /// The quota of machines has been reached.
     Quota,

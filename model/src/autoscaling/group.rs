@@ -74,15 +74,15 @@ pub struct GroupTag {
     pub propagates: bool,
 }
 
-/// A termination policy: selects which machine in a zone scale-in removes first. Without a policy, outdated machines
-/// are removed first, then the machine with the fewest tasks.
+/// A termination policy, which selects the machine in a zone to remove first on scale-in. Without a policy, outdated
+/// machines are removed first, then the machine with the fewest tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Termination {
     /// Removes the oldest machine (`OldestInstance`).
     Oldest,
     /// Removes the newest machine (`NewestInstance`).
     Newest,
-    /// Removes machines launched from an older launch template (`OldestLaunchTemplate`).
+    /// Removes machines that were launched from an outdated launch template (`OldestLaunchTemplate`).
     OldestTemplate,
 }
 
@@ -101,11 +101,13 @@ pub struct Status {
     /// The backoff after a rejected deletion. While it lasts, scale-in and the replacement of outdated machines are
     /// paused.
     pub delete_backoff: Option<Backoff>,
-    /// The backoffs for shapes that the driver has no capacity for, keyed by shape and zone.
+    /// The backoffs for machine types that the driver has no capacity for, keyed by machine type and zone.
     pub sold_out: BTreeMap<(String, String), Backoff>,
-    /// The resources and attributes that the latest machine of each shape actually registered, by shape name.
+    /// The resources and attributes that the latest machine of each type actually registered, by the name of the
+    /// machine type.
     pub profiles: BTreeMap<String, Profile>,
-    /// The consolidation candidate: the id of a machine whose tasks would fit on the other machines, and since when.
+    /// The machine that consolidation would remove, because its tasks would fit on the other machines. Holds the
+    /// machine's id and the time at which it became the candidate.
     pub candidate: Option<(String, Timestamp)>,
 }
 

@@ -54,7 +54,7 @@ pub struct Spec {
     pub zone: String,
     /// The instance type, as named in the launch template or the group.
     pub instance_type: String,
-    /// The name of the driver's shape for `instance_type`.
+    /// The name of the driver's machine type for `instance_type`.
     pub shape: String,
     /// The AMI id.
     pub image_id: String,
@@ -85,10 +85,10 @@ pub enum Phase {
     Deleting,
 }
 
-/// Why a machine is being removed, and since when.
+/// Why a machine is being removed, and when it was marked for removal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirement {
-    /// The category of the reason.
+    /// The category of the reason for the removal.
     pub cause: Cause,
     /// A user-facing explanation of why the machine is being removed.
     pub reason: String,

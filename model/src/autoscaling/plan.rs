@@ -1,8 +1,9 @@
 //! The planner for one Auto Scaling group: advances its machines through their lifecycle, and brings their number to
 //! the desired capacity.
 //!
-//! A planning round changes the set of active machines at most once, and the next round sees the result. The planner
-//! never calls a driver: the leader's worker does that for machines in the phases that need it.
+//! Each run of the planner changes the set of active machines at most once, and the next run sees the result. The
+//! planner never calls a driver. Instead, the leader's worker calls the driver for each machine whose phase requires a
+//! call.
 
 use std::collections::BTreeSet;
 
@@ -69,14 +70,15 @@ pub fn explain(view: &State, drivers: &Drivers, group: &Group, now: Timestamp) -
     let mut why = round.why;
     why.reservation = match (active, why.needed) {
         (0, 0) => 100.0,
-        // AWS reports 200 when an empty group needs machines. Match that, so that existing alarms on the metric work.
+        // AWS reports a `CapacityProviderReservation` of 200 when an empty group needs machines. Report the same, so
+        // that existing alarms on the metric work.
         (0, _) => 200.0,
         (active, needed) => f64::from(needed) * 100.0 / f64::from(active),
     };
     why
 }
 
-/// The working state of one planning round for a group.
+/// The working state of one run of the planner for a group.
 struct Round<'a> {
     view: &'a State,
     drivers: &'a Drivers,
@@ -87,7 +89,7 @@ struct Round<'a> {
     machines: Vec<&'a Machine>,
     /// The machines that have tasks, or that waiting tasks are about to use.
     busy: BTreeSet<&'a str>,
-    /// The machine that consolidation would remove, and since when.
+    /// The machine that consolidation would remove, and the time at which it became the candidate.
     candidate: Option<(String, Timestamp)>,
     now: Timestamp,
     ids: Ids,
@@ -139,7 +141,7 @@ impl<'a> Round<'a> {
     }
 
     fn record(&mut self, cluster: Option<ClusterName>) {
-        // A round that changes the group has not searched for a consolidation candidate.
+        // A planner run that changes the group has not searched for a machine to remove by consolidation.
         let candidate = if self.plan.is_quiet() { self.candidate.take() } else { None };
         if (&cluster, &candidate) != (&self.status.cluster, &self.status.candidate) {
             self.plan
@@ -160,8 +162,8 @@ impl<'a> Round<'a> {
         at <= self.now
     }
 
-    /// Adds a command that changes the group, unless this round already has a command. A dropped command is planned
-    /// again in the next round.
+    /// Adds a command that changes the group, unless this planner run already has a command. A dropped command is
+    /// planned again in the next run.
     fn change(&mut self, command: Command) {
         if self.plan.is_quiet() {
             self.plan.commands.push(command.into());

@@ -23,8 +23,8 @@ pub const POLICIES_PER_GROUP: usize = 50;
 pub const ACTIONS_PER_GROUP: usize = 125;
 /// The CloudWatch namespace and name of a group's average CPU utilisation.
 pub const CPU_METRIC: (&str, &str) = ("AWS/EC2", "CPUUtilization");
-/// The CloudWatch namespace and name of a group's average memory utilisation. EC2 has no such metric, so this uses the
-/// name from the CloudWatch agent, which stacks on AWS rely on.
+/// The CloudWatch namespace and name of a group's average memory utilisation. EC2 has no such metric, so Berth uses the
+/// CloudWatch agent's metric name, as stacks written for AWS expect.
 pub const MEMORY_METRIC: (&str, &str) = ("CWAgent", "mem_used_percent");
 /// The CloudWatch dimension of [`CPU_METRIC`] and [`MEMORY_METRIC`].
 pub const DIMENSION: &str = "AutoScalingGroupName";
@@ -65,7 +65,7 @@ pub struct Policy {
     pub rule: Rule,
 }
 
-/// The type and parameters of a group's scaling policy. The cooldown fields inside are always zero: use
+/// The type and parameters of a group's scaling policy. The cooldown fields of the variants are always zero: use
 /// [`Policy::pause`] instead.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Rule {
@@ -104,7 +104,7 @@ pub enum Command {
         /// The new scheduled actions, by name. `None` deletes the action.
         actions: BTreeMap<String, Option<Action>>,
     },
-    /// Applies a policy's decision, and records it for the cooldown.
+    /// Applies a policy's scaling decision, and records the decision so that the cooldown can be measured from it.
     Scale {
         /// The change to the desired capacity.
         set: SetDesired,

@@ -33,8 +33,8 @@ pub struct Tuning {
     pub idle: Duration,
     /// How long a new machine must be in service before managed scaling may remove it.
     pub settle: Duration,
-    /// How long a machine's tasks must fit on the other machines before they are moved there. `None` disables
-    /// consolidation.
+    /// The consolidation delay. A machine's tasks are moved to the other machines once they would have fitted there for
+    /// this long. `None` disables consolidation.
     pub consolidation: Option<Duration>,
     /// How long a machine may drain before its remaining tasks are stopped.
     pub drain: Duration,

@@ -85,7 +85,7 @@ fn unsupported(what: impl Display) -> ApiError {
 
 /// Fails if a persistent volume or a protected task forbids the removal of one of these machines.
 ///
-/// The code is not `ResourceInUse`, which Terraform retries for ten minutes.
+/// The error code is deliberately not `ResourceInUse`, because Terraform retries that error for ten minutes.
 fn check_removable<'a>(
     machines: impl IntoIterator<Item = &'a Machine>,
     view: &State,

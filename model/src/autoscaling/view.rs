@@ -50,8 +50,8 @@ pub(super) fn is_daemon(view: &State, task: &Task) -> bool {
     task.service().and_then(|key| view.service(&key)).is_some_and(|service| service.is_daemon())
 }
 
-/// Returns a group's scaling settings, which come from its capacity provider. A group that backs Fargate always has
-/// managed scaling.
+/// Returns a group's scaling settings, which come from its capacity provider. A group that provides capacity for
+/// Fargate tasks always has managed scaling.
 pub fn settings(view: &State, group: &Group) -> Settings {
     let provider = capacity_provider::of_group(view, &group.name).map(capacity_provider::settings);
     let mut settings = provider.unwrap_or(Settings {

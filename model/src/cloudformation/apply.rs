@@ -48,8 +48,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Returns the stack to edit, which is a new one for `Origin::Absent`. Rejects the command if the stack does not match
-/// its `origin` any more.
+/// Returns the stack to edit, or a new stack for `Origin::Absent`. Rejects the command if the stored stack no longer
+/// matches the command's `origin`.
 fn original(command: &Command, tables: &Tables, now: Timestamp) -> Result<Stack, Rejection> {
     let existing = || {
         let found = tables.stack(&command.stack).filter(|stack| stack.status != Status::DeleteComplete);
@@ -195,7 +195,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Rejects a definition if an export that it imports has changed since the definition was evaluated.
+    /// Rejects a stack definition if one of its imported exports has changed since the definition was evaluated.
     fn check_imports(&self, definition: &Definition) -> Result<(), Rejection> {
         let is_current =
             |name: &str, value: &str| self.tables.export(name).is_some_and(|(_, it)| it.value == value);
@@ -284,8 +284,8 @@ impl Draft<'_> {
         let number = stack.events.last().map_or(1, |last| last.number + 1);
         let operation = stack.operation.as_ref().map(|it| (it.id.clone(), it.client_token.clone()));
         stack.events.push_back(Arc::new(Event { number, at: self.now, operation, ..event }));
-        // Drop at most one old event per new event. The limit shrinks as resources are deleted, and their events must
-        // not be dropped all at once.
+        // Drop at most one old event per new event. The event limit shrinks as resources are deleted, and the events of
+        // those resources must not be dropped all at once.
         if stack.events.len() > EVENTS + EVENTS_PER_RESOURCE * (stack.resources.len() + stack.retired.len()) {
             stack.events.pop_front();
         }

@@ -32,7 +32,8 @@ pub enum Origin {
     },
     /// The stack had this generation when the command was built.
     Generation(Generation),
-    /// The operation with this id was in this phase. Progress within the phase is ignored.
+    /// The stack operation with this id was in this phase when the command was built. Progress within the phase is
+    /// ignored.
     Operation(String, Phase),
 }
 
@@ -43,19 +44,20 @@ pub enum Edit {
     Begin(Box<Begin>),
     /// Ends the operation's current phase early with this reason, and optionally overrides its `on_failure`.
     Stop(String, Option<OnFailure>),
-    /// Moves the operation to a phase. Entering `Rollback` restores the stack's `stable` definition.
+    /// Moves the stack operation to the given phase. Entering `Rollback` restores the definition in the stack's
+    /// `stable` field.
     Phase(Phase),
     /// Sets the stack's status and reason, and records an event. `DELETE_COMPLETE` deletes the stack.
     Status(Status, Option<String>),
-    /// Makes the operation's result final: it cannot be rolled back afterwards, and resources that are not in `keep`
-    /// are retired.
+    /// Makes the stack operation's result final, so that it cannot be rolled back. Resources that are not in `keep` are
+    /// queued for cleanup.
     Commit {
         /// The logical ids of the resources that remain in the stack.
         keep: Vec<String>,
     },
     /// Sets the outputs.
     Outputs(Vec<Output>),
-    /// Adds or replaces a resource, either in the current resources or in those waiting for cleanup.
+    /// Adds or replaces a resource, either among the stack's current resources or among those waiting for cleanup.
     Put(Arc<Resource>),
     /// Retires the resource with this logical id, which queues it for cleanup.
     Retire(String, Retired),

@@ -2,8 +2,8 @@
 
 /// The maximum number of stacks in a region. Further stacks are rejected.
 pub const STACKS: usize = 500;
-/// The maximum number of change sets of a stack. A further one replaces the oldest failed change set, or is rejected if
-/// none has failed.
+/// The maximum number of change sets of a stack. At the limit, a new change set replaces the oldest failed change set.
+/// It is rejected if no change set has failed.
 pub const CHANGE_SETS: usize = 20;
 /// The maximum total size of the templates and parameters of a region's stacks and change sets, which every controller
 /// holds in memory. Requests that would exceed it are rejected.

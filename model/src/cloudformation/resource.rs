@@ -13,13 +13,15 @@ pub struct Resource {
     /// The resource's name in the template.
     pub logical_id: String,
     pub type_name: String,
-    /// A unique token that is assigned before the resource is created. It is part of generated names.
+    /// A unique token that is assigned before the resource is created. It is part of the names that are generated for
+    /// the resource.
     pub token: String,
     /// The physical resource; `None` until it has been created.
     pub physical: Option<Physical>,
-    /// The properties that the last step used, as JSON. Dynamic references are not resolved.
+    /// The properties, as JSON, that the resource's last create, update or delete step used. Dynamic references are not
+    /// resolved.
     pub properties: Sealed,
-    /// The stack tags that the last step used.
+    /// The stack tags that the resource's last create, update or delete step used.
     pub tags: BTreeMap<String, String>,
     /// The previous properties and tags, while an update has not completed.
     pub before: Option<(Sealed, BTreeMap<String, String>)>,
@@ -40,7 +42,7 @@ pub struct Resource {
     pub updated_at: Timestamp,
     /// The step in progress.
     pub step: Option<Step>,
-    /// Why the resource was retired for cleanup; `None` while it is the current resource for its logical id.
+    /// Why the resource is waiting for cleanup; `None` while it is the current resource for its logical id.
     pub retired: Option<Retired>,
 }
 
@@ -92,7 +94,7 @@ pub enum ResourceStatus {
     DeleteSkipped,
 }
 
-/// A step on a resource that has been recorded in the Raft log and has not finished.
+/// An unfinished create, update or delete step on a resource, as recorded in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The method of the resource type that is called next.

@@ -21,7 +21,7 @@ pub struct Stack {
     pub id: String,
     /// Incremented by every change to the stack, except adding or removing a change set.
     pub generation: Generation,
-    /// The stack's data key, encrypted with the sealing key.
+    /// The stack's data key, encrypted with the installation's encryption key (the sealing key).
     pub sealed_key: Vec<u8>,
     /// The ARNs of the stacks that this stack is nested in, the root first.
     pub ancestors: Vec<String>,
@@ -78,7 +78,7 @@ pub enum Status {
     UpdateRollbackComplete,
 }
 
-/// A template with all inputs of its evaluation, so that it evaluates to the same result in a rollback.
+/// A template together with all inputs of its evaluation, so that a rollback evaluates the template to the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     /// The template as the caller submitted it.
@@ -115,8 +115,8 @@ pub struct Operation {
     pub skipped: BTreeSet<String>,
     /// Whether a deletion retains resources that fail to delete.
     pub is_forced: bool,
-    /// Whether an existing resource is imported instead of created, if the template gives it a custom name and retains
-    /// it.
+    /// Whether the operation may import an existing resource instead of creating it. This applies only if the template
+    /// gives the resource a custom name and retains it.
     pub may_import: bool,
     /// The timeout for creating the stack.
     pub timeout_minutes: Option<u32>,
@@ -131,7 +131,7 @@ pub struct Operation {
 pub enum Phase {
     /// Resources are created and updated.
     Apply,
-    /// Resources are restored to the stack's `stable` definition.
+    /// Resources are restored to the stack's definition from before the update (its `stable` field).
     Rollback,
     /// A nested stack waits for its parent, which may still roll back.
     Hold,
@@ -166,7 +166,7 @@ pub struct Output {
 /// An event of a stack or of one of its resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The event's sequence number in its stack. `apply` sets this field, `at` and `operation`.
+    /// The event's sequence number in its stack. `apply` sets this field, as well as the fields `at` and `operation`.
     pub number: u64,
     pub at: Timestamp,
     /// The id and the client request token of the stack operation.
@@ -241,7 +241,7 @@ pub enum Replacement {
 // === impl Stack ===
 
 impl Stack {
-    /// Returns the associated data (AAD) for encrypting the data key and the sealed texts of the stack `name`.
+    /// Returns the associated data (AAD) for encrypting the data key and the encrypted texts of the stack `name`.
     pub fn seal_of(name: &str) -> String {
         format!("stack:{name}")
     }

@@ -61,7 +61,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// Creates or replaces an alarm, and preserves its state. Rejects the command unless it has the next generation.
+/// Creates or replaces an alarm, and preserves its state. Rejects the command unless the new alarm's generation
+/// directly follows the stored generation.
 fn put(context: &mut Context<'_>, alarm: &Alarm) -> Reply {
     let known = context.state.cloudwatch.alarms.get(&alarm.name);
     let current = known.map_or(0, |known| known.generation);
@@ -130,8 +131,8 @@ fn notify(context: &mut Context<'_>, notification: &Notification) -> Reply {
     // Drop pending deliveries: a retry for an earlier alarm state must not arrive after this notification.
     outbox.forget(&origin);
     let enqueued = outbox.enqueue(&origin, delivery, context.now);
-    // Delivery results go to the alarm's history. The outbox retains no status, so nothing has to be cleaned up when
-    // the alarm changes.
+    // Delivery results go to the alarm's history. The outbox (the queue of outgoing deliveries) retains no status for
+    // them, so nothing has to be cleaned up when the alarm changes.
     outbox.forget_status(&origin);
     if let Err(problem) = enqueued {
         record_action(context, alarm, url, &problem.message);
@@ -166,7 +167,8 @@ pub(crate) fn record_action(context: &mut Context<'_>, name: &str, action: &str,
     record(context, &alarm, "Action", summary, None);
 }
 
-/// Marks the active services whose deployments monitor this alarm as changed, so that they are reconciled.
+/// Finds the active services whose deployments monitor this alarm, and marks them as changed so that they are
+/// reconciled.
 fn wake(context: &mut Context<'_>, alarm: &str) {
     let services = context.state.services().filter(|service| {
         let configuration = service.spec.deployment_configuration.as_ref();

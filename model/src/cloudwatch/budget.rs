@@ -1,10 +1,12 @@
 //! Bounds the work and memory of one evaluation of metric queries, counted in data points.
 //!
-//! Every intermediate result is charged. An operation whose result can be larger than its inputs checks before it allocates.
+//! Every intermediate result is charged to a budget. If an operation's result can be larger than its inputs, the
+//! operation checks the budget before it allocates.
 
 use std::cell::Cell;
 
-/// The number of data points that an evaluation may still compute. Once it is exceeded, every further charge fails.
+/// The number of data points that an evaluation may still compute. Once the budget is exceeded, every further charge
+/// fails.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -32,7 +34,8 @@ impl Budget {
         self.left.get().map(drop).ok_or(Exceeded(self.limit))
     }
 
-    /// Checks that `points` are left, without deducting them. A failure exhausts the budget, as in [`Self::charge`].
+    /// Checks that the budget has `points` data points left, without deducting them. A failure exhausts the budget, as
+    /// in [`Self::charge`].
     pub fn require(&self, points: usize) -> Result<(), Exceeded> {
         self.left.set(self.left.get().filter(|left| *left >= points));
         self.charge(0)

@@ -11,7 +11,8 @@ use crate::core::arn::Scope;
 // === impl Tables ===
 
 impl Tables {
-    /// Returns whether `wanted` is one of `names`, or an alarm that they depend on directly or indirectly.
+    /// Returns whether the alarm `wanted` is one of the alarms `names`, or a direct or indirect dependency of one of
+    /// them.
     pub fn reaches(&self, names: &[&str], wanted: &str, scope: &Scope) -> bool {
         let mut open: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut seen = BTreeSet::new();

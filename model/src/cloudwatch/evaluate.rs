@@ -81,8 +81,8 @@ impl Need {
         if found >= self.breaching || real.contains(&false) {
             return alarm_if(found >= self.breaching);
         }
-        // All available data points breach, but there are too few. If the oldest is old enough, the missing ones after
-        // it count as breaching.
+        // All available data points breach the threshold, but there are too few to trigger the alarm. If the oldest
+        // breaching data point is old enough, the missing data points after it count as breaching.
         let oldest = breaches.iter().rposition(|breach| *breach == Some(true)).map(count);
         let is_old = oldest.is_some_and(|ago| ago >= self.breaching.saturating_sub(1));
         if missing == Missing::Missing && is_old { AlarmState::Alarm } else { now }
@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn alarm_states_match_the_user_guide() {
         use super::AlarmState::{Alarm, InsufficientData, Ok};
-        // The alarm's previous state. As an expected result, it means that the state does not change.
+        // Stands for the alarm's previous state. As an expected result, this value means that the state does not
+        // change.
         const KEEP: AlarmState = InsufficientData;
         // Columns: evaluation periods, data points to alarm, the data points, and the expected states for missing,
         // ignore, breaching and notBreaching.

@@ -1,6 +1,6 @@
 //! The limits of CloudWatch, and what happens when each is reached.
 
-/// The maximum number of alarms in a region; further alarms are rejected. Source: CloudWatch quotas, where it is
+/// The maximum number of alarms in a region; further alarms are rejected. Source: CloudWatch quotas, where the limit is
 /// adjustable.
 pub const ALARMS: usize = 5_000;
 
@@ -8,12 +8,12 @@ pub const ALARMS: usize = 5_000;
 /// API, `GetMetricData`.
 pub const METRIC_QUERIES: usize = 500;
 
-/// The maximum number of data points that one page of GetMetricData may compute, about 100 MiB. A page that needs more
-/// covers a shorter time range.
+/// The maximum number of data points that one page of GetMetricData may compute, about 100 MiB. If a page would need
+/// more data points, its time range is shortened.
 pub const POINTS_PER_REQUEST: usize = 4_000_000;
 
 /// The maximum number of data points that one evaluation of an alarm or a scaling policy may compute. An evaluation
-/// that needs more has no result.
+/// that exceeds this limit has no result.
 pub const POINTS_PER_EVALUATION: usize = 1_000_000;
 
 /// The maximum number of alarm mute rules in a region; further rules are rejected.

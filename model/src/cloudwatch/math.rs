@@ -16,7 +16,7 @@ mod parse;
 
 pub use parse::{Expression, NoExpression};
 
-/// The budget cost of an empty series, in data points.
+/// The number of data points that an empty series is charged against the evaluation's budget.
 const SERIES_COST: usize = 32;
 
 /// A time series: values by timestamp.
@@ -61,8 +61,8 @@ pub struct Scope<'a> {
     pub search: &'a Find<'a>,
     /// Limits the number of data points that the evaluation computes.
     pub budget: &'a Budget,
-    /// Set by functions whose result at one timestamp depends on other timestamps, so that the time range cannot be
-    /// split into windows.
+    /// Set by a function whose result at one timestamp depends on other timestamps. The time range must then be
+    /// evaluated as a whole, and not in separate windows.
     pub needs_whole_range: &'a Cell<bool>,
 }
 

@@ -155,7 +155,8 @@ impl Stats {
             Statistic::Sum => self.sum,
             Statistic::Minimum => self.min,
             Statistic::Maximum => self.max,
-            // `Stats` has no histogram, so this is only exact if all samples are equal.
+            // `Stats` has no histogram, so a percentile is approximated by the maximum. That is exact only if all
+            // samples are equal.
             Statistic::Percentile(_) => self.max,
         }
     }

@@ -1,7 +1,7 @@
 //! Pagination of GetMetricData. A page holds the next data points of all series, in time order.
 //!
-//! Queries that exceed the budget are evaluated in windows, each a part of the time range. That is only correct if no
-//! value depends on data at other times; otherwise the queries are rejected.
+//! An evaluation has a budget of data points. Queries that exceed it are evaluated in windows, each a part of the time
+//! range. That is only correct if no value depends on data at other times; otherwise the queries are rejected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -14,7 +14,8 @@ use super::metric::{RESOLUTION, Source};
 use super::query::{self, Answers, Query, Range};
 use crate::core::time::Timestamp;
 
-/// The factor by which a window shrinks when it exceeds the budget. Thirty days become one minute in four steps.
+/// The factor by which a time window shrinks when its evaluation computes too many data points. Thirty days become one
+/// minute in four steps.
 const SHRINK: u32 = 16;
 /// The resolution of timestamps.
 const TICK: Duration = Duration::from_millis(1);
@@ -105,15 +106,16 @@ impl<'a> Pages<'a> {
         let is_large = beyond.is_some() || left.iter().map(Series::len).sum::<usize>() > self.budget / 16;
         let is_split = is_large && !answers.needs_whole_range;
         let next = self.merge(&mut left, &mut parts).map(|(at, series)| {
-            // A window of twice the time that this page covers is likely to fill the next page.
+            // The next time window is twice as long as the time that this page covers, which is likely to fill the next
+            // page.
             let covered = at.since(start).max(start.since(at)).max(RESOLUTION);
             Cursor { at, series, window: is_split.then(|| covered.saturating_mul(2)) }
         });
         Ok(Page { parts, cut: answers.cut, next: next.or(beyond) })
     }
 
-    /// Evaluates as much of the range from `start` as the budget allows. Also returns a cursor to the rest of the
-    /// range.
+    /// Evaluates as much of the time range from `start` as the budget of data points allows. Also returns a cursor to
+    /// the rest of the range.
     fn evaluate(
         &self,
         start: Timestamp,

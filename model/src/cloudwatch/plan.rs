@@ -1,7 +1,7 @@
 //! Evaluates alarms and plans their actions, including the step scaling of services.
 //!
-//! Metric data is not in the Raft log. A new leader evaluates its local copy, and alarms stay in their state until that
-//! data changes it.
+//! Metric data is not in the Raft log. A new leader evaluates its local copy of the data, and each alarm keeps its
+//! state until an evaluation changes it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -27,7 +27,7 @@ mod topic;
 
 /// The interval at which alarms are evaluated. Source: CloudWatch user guide, "Alarm evaluation".
 const MINUTE: Duration = Duration::from_secs(60);
-/// The delay after the end of a minute until its data points are available.
+/// The time between the end of a minute and the moment when that minute's data points are available.
 const LATE: Duration = Duration::from_secs(10);
 /// The maximum number of data points that are reported with an alarm's state.
 const RECENT: usize = 10;
@@ -49,7 +49,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
     plan.wake_at(until.plus(MINUTE + LATE));
     let figures = view.cloudwatch().alarms().filter_map(|alarm| match &alarm.subject {
         Subject::Figures(watch) => {
-            // All alarms of a region share one reconciler key, so catch a panic here to protect the other alarms.
+            // One reconcile run evaluates all alarms of a region, so catch a panic here to protect the other alarms.
             catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
                 .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the leader's log.", now))
         }
@@ -79,7 +79,8 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
         }
         let (standing, muted_by) = (&alarm.standing, muted.get(alarm.name.as_str()));
         for action in alarm.actions(standing.state) {
-            // Scaling policies act for as long as the alarm stays in its state, regardless of earlier outcomes.
+            // A scaling policy keeps acting for as long as the alarm stays in its state, whatever the outcome of
+            // earlier scaling attempts.
             if policy(view, action).is_some() {
                 let scaling = muted_by.is_none().then(|| step(view, alarm, action, now, ids)).flatten();
                 plan.commands
@@ -255,8 +256,8 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     });
     let last = last.filter(|last| now.since(last.at) < steps.cooldown);
     let desired = service.desired_count;
-    // During the cooldown, the step applies to the count before the last scaling activity, so only a larger step adds
-    // tasks.
+    // During the cooldown, the step applies to the desired count from before the last scaling activity. So tasks are
+    // added only if this step is larger than that activity's.
     let to = target.bounds.clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
     let is_allowed = match to.cmp(&desired) {
         std::cmp::Ordering::Greater => !target.suspended.scaling_out,

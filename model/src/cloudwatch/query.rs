@@ -19,10 +19,10 @@ use crate::core::wire::Wire;
 const PERIOD: Duration = Duration::from_secs(300);
 /// The valid periods below one minute, in seconds. Source: CloudWatch API, `MetricStat.Period`.
 const SHORT_PERIODS_S: [i32; 5] = [1, 5, 10, 20, 30];
-/// Reading this time span of a stored metric is charged as one data point: reading takes time, but the data does not
-/// stay in memory.
+/// Reading this time span of a stored metric costs one data point of the evaluation's budget. Reading takes time, but
+/// the data does not stay in memory.
 const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
-/// Matching one metric against this many bytes of a search expression is charged as one data point.
+/// Matching one metric against this many bytes of a search expression costs one data point of the evaluation's budget.
 const SEARCH_BYTES_PER_POINT: usize = 128;
 
 /// A parsed `MetricDataQuery`.
@@ -226,8 +226,8 @@ fn ordered(queries: &[Query]) -> Vec<&Query> {
     order
 }
 
-/// Applies a query's label to its result. The series in an array retain their labels, prefixed with the query's label
-/// unless that was generated.
+/// Applies a query's label to its result. Each series in an array keeps its own label, prefixed with the query's label.
+/// A generated query label is not used as a prefix.
 fn labelled(value: Value, label: &str, is_made_up: bool) -> Value {
     match value {
         Value::Series(named) => Value::Series(Named { label: label.to_owned(), ..named }),

@@ -132,7 +132,7 @@ pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<(
         });
     }
     let commands = vec![
-        // This generation check fails the whole entry if a deployment group has changed since validation.
+        // This generation check rejects the whole log entry if a deployment group has changed since validation.
         put(known.clone()),
         Command::CodeDeploy(Box::new(Change::DeleteApplication(known.name.clone()))),
         put(renamed),
@@ -204,8 +204,8 @@ fn is_nothing(value: Option<&prost_types::Value>) -> bool {
     }
 }
 
-/// Validates a deployment group and fills in its defaults. Both wait times are always set, because clients read them
-/// even if nothing waits.
+/// Validates a deployment group and fills in its defaults. Both blue/green wait times are always set, because clients
+/// read them even if a deployment does not wait.
 fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::DeploymentGroupInfo, ApiError> {
     spec.deployment_config_name.get_or_insert_with(|| config::AT_ONCE.to_owned());
     config::find(spec.deployment_config_name(), view)?;

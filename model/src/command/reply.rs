@@ -72,7 +72,7 @@ pub enum Rejection {
     AddressesTaken {
         /// The address block that the command tried to assign.
         block: String,
-        /// The instance that has all or part of the block.
+        /// The instance that already holds all or part of the address block.
         instance: InstanceId,
     },
     /// The command is invalid regardless of the state, which indicates a bug in its proposer.

@@ -39,7 +39,7 @@ struct Hasher {
     hash: u128,
     /// The names of the struct fields that enclose the current value, outermost first.
     fields: Vec<&'static str>,
-    /// How many of `fields` have been hashed. A field's name is only hashed once the field has content.
+    /// The number of names in `fields` that have been hashed. A field's name is only hashed once the field has content.
     hashed: usize,
 }
 
@@ -232,7 +232,7 @@ impl Serializer for &mut Hasher {
     }
 }
 
-/// Implements one of serde's traits for the parts of a compound value.
+/// Implements one of serde's traits for serialising the elements or fields of a compound value.
 macro_rules! parts {
     ($trait:ident, $with:ident: $($method:ident($($name:ident)?)),+) => {
         impl ser::$trait for &mut Hasher {

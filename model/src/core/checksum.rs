@@ -15,7 +15,8 @@ pub fn hash(bytes: &[u8]) -> u64 {
     Ids::from_seed(fnv128(bytes)).short()
 }
 
-/// Adds an element's hash to the checksum under `key`, or subtracts it. An empty set has no entry in `sums`.
+/// Adds an element's hash to the checksum under `key`, or subtracts it if `is_added` is false. An empty set has no
+/// entry in `sums`.
 pub fn update<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: K, hash: u64, is_added: bool) {
     let sum = sums.get(&key).copied().unwrap_or(0);
     match if is_added { sum.wrapping_add(hash) } else { sum.wrapping_sub(hash) } {

@@ -82,8 +82,8 @@ name_type! {
     Family
 }
 
-/// The prefix of the service names and task definition families that belong to managed daemons. Users cannot claim it,
-/// because a name in a request cannot contain a dot.
+/// The prefix of the service names and task definition families that belong to managed daemons. Users cannot create
+/// names with this prefix, because a name in a request cannot contain a dot.
 const DAEMON_PREFIX: &str = "daemon.";
 
 macro_rules! daemon_names {

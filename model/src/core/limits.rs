@@ -4,8 +4,8 @@
 /// 100".
 pub const EVENTS_PER_SERVICE: usize = 100;
 
-/// The number of service deployments that a service retains. The oldest is dropped first, with the service revisions
-/// that only it refers to.
+/// The number of service deployments that a service retains. The oldest is dropped first, together with any service
+/// revisions that no other deployment refers to.
 pub const SERVICE_DEPLOYMENTS: usize = 100;
 
 /// The maximum number of STOPPED tasks that can still be described. Beyond it, the oldest are removed before their
@@ -30,12 +30,13 @@ pub const SECURITY_GROUPS: usize = 2_500;
 pub const LOG_BYTES_PER_ANSWER: usize = 1 << 20;
 
 /// The maximum number of non-empty regions besides the installation's home region; further regions are rejected. AWS
-/// has fewer than half as many.
+/// has fewer than half this number of regions.
 pub const REGIONS: usize = 100;
 
 /// The maximum number of rules of a load balancer, excluding default rules. See [`crate::elbv2::limits::BALANCERS`].
 pub const RULES_PER_BALANCER: usize = 100;
 
-/// The maximum nesting depth of groups and repetitions in a regular expression; a deeper one is rejected. The regex
-/// compiler recurses, and with the library's default of 250 it overflows the stack of an unoptimised build.
+/// The maximum nesting depth of groups and repetitions in a regular expression; a deeper expression is rejected. The
+/// regex compiler is recursive, and the library's default limit of 250 lets it overflow the stack of an unoptimised
+/// build.
 pub const REGEX_DEPTH: u32 = 64;

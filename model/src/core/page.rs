@@ -117,7 +117,7 @@ impl Bounds {
         let mut left: Vec<(String, usize)> = keys.zip(0..).filter(|(key, _)| is_left(key)).collect();
         let more = left.len() > self.limit;
         if more {
-            // Only the page itself has to be sorted, however long the rest is.
+            // Only the entries of this page have to be sorted, however many entries follow them.
             left.select_nth_unstable_by(self.limit, |(a, _), (b, _)| compare(a, b));
             left.truncate(self.limit);
         }

@@ -1,7 +1,7 @@
 //! Schedule expressions in AWS's syntax: `cron(0 6 * * ? *)`, `rate(5 minutes)` and `at(2027-01-05T08:00:00)`.
 //!
-//! A cron time that a daylight saving change skips fires at the first moment after the gap, and a repeated time fires
-//! once. Weekday numbers start with 1 for Sunday.
+//! If a daylight saving change skips a cron time, the schedule fires at the first moment after the gap. If the change
+//! repeats the time, the schedule fires once. Weekday numbers start with 1 for Sunday.
 
 use std::time::Duration;
 

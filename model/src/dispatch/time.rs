@@ -1,13 +1,13 @@
-//! Tracks the newest command timestamp in the state. Cluster time never goes back before it, unless an operator resets
-//! the time.
+//! Tracks the newest command timestamp in the state. Cluster time is never earlier than that timestamp, unless an
+//! operator resets the time.
 
 use std::time::Duration;
 
 use crate::command::{Command, Envelope};
 use crate::state::Installation;
 
-/// The maximum distance between the timestamp of an in-flight command and that of a `ResetTime` command. It is longer
-/// than a proposal may take.
+/// The largest expected difference between the timestamp of a `ResetTime` command and that of a command still in
+/// flight. It exceeds the time that a proposal may take.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
 /// Records the time of a command that was applied.

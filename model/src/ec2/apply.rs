@@ -10,7 +10,8 @@ use crate::ec2::security_group::SecurityGroup;
 pub(crate) mod launch_template;
 pub(crate) mod vpc;
 
-/// Stores a security group. The command is rejected as stale unless the group's generation is the stored one plus 1.
+/// Stores a security group. The command is rejected as stale unless the group's generation is one higher than the
+/// stored generation.
 pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
     let current = context.state.security_groups.get(&group.id).map_or(0, |known| known.generation);
     if group.generation != current + 1 {

@@ -14,7 +14,7 @@ pub const CREATED: &str = "2026-01-01T00:00:00.000Z";
 /// [`CREATED`] in Unix milliseconds.
 pub const CREATED_MS: i64 = 1_767_225_600_000;
 
-/// The prefix of the AMI ids of drivers' images. AWS's current ids start with `ami-0`.
+/// The prefix of the AMI ids of machine drivers' images. It differs from AWS's current ids, which start with `ami-0`.
 const OWN: &str = "ami-be27be";
 const ECS: &str = "/aws/service/ecs/optimized-ami";
 const BOTTLEROCKET: &str = "/aws/service/bottlerocket";
@@ -48,12 +48,12 @@ pub struct Optimized {
     pub name: &'static str,
 }
 
-/// The AMI id of a driver's image.
+/// Returns the AMI id of a machine driver's image.
 pub fn id(driver: &str, image: &str) -> String {
     format!("{OWN}{:.11}", digits(&format!("{driver}/{image}")))
 }
 
-/// Whether an AMI id has the form of those that [`id`] returns.
+/// Returns whether an AMI id has the format that [`id`] generates.
 pub fn is_own(id: &str) -> bool {
     id.starts_with(OWN)
 }
@@ -108,7 +108,7 @@ impl Optimized {
         if self.path.ends_with("arm64") { "arm64" } else { "x86_64" }
     }
 
-    /// Returns the account that publishes the image on AWS, which some lookups name as the owner.
+    /// Returns the account that publishes the image on AWS. Some clients look up images by this owner.
     pub fn owner(self) -> &'static str {
         if self.is_bottlerocket() { "092701018921" } else { "591542846629" }
     }
@@ -142,8 +142,8 @@ impl Optimized {
     }
 }
 
-/// Hashes a name to 32 hexadecimal digits. FNV changes few leading digits when only the end of a name differs, so the
-/// hash is hashed again.
+/// Hashes a name to 32 hexadecimal digits. If two names differ only at the end, their FNV hashes have similar leading
+/// digits, so the hash is hashed again.
 fn digits(name: &str) -> String {
     format!("{:032x}", fnv128(&fnv128(name.as_bytes()).to_le_bytes()))
 }

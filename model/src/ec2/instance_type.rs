@@ -29,7 +29,8 @@ pub fn size(name: &str) -> Option<Size> {
     Some(Size { vcpus, memory_mib, gpus: u32::from(series == "g"), architecture })
 }
 
-/// Whether a type has CPU credits. Terraform drops the `CreditSpecification` of other types.
+/// Returns whether an instance type is burstable, and so has CPU credits. Terraform drops the `CreditSpecification` of
+/// other instance types.
 pub fn is_burstable(name: &str) -> bool {
     name.starts_with('t') && size(name).is_some()
 }

@@ -25,8 +25,8 @@ pub use public_key::{ParsePublicKeyError, PublicKey};
 /// The attribute of an instance that can give each task its own IP address. Source: ECS agent, `task-eni`.
 pub const TASK_ENI: &str = "ecs.capability.task-eni";
 
-/// The number of addresses in a block that no task gets: the first is the instance's, and the last would be the
-/// broadcast address.
+/// The number of addresses in a block that no task gets. The first address belongs to the container instance, and the
+/// last would be the broadcast address.
 const RESERVED: u32 = 2;
 
 /// An IPv4 CIDR block, such as `10.1.2.0/24`. The first address is aligned to the block's size.
@@ -182,8 +182,8 @@ impl Addressing {
         encrypted: false,
     };
 
-    /// Returns whether tasks on the instance with these network settings can reach tasks on other instances. With
-    /// encryption, that needs a public key.
+    /// Returns whether tasks on the instance with these network settings can reach tasks on other instances. If traffic
+    /// is encrypted, the instance needs a public key.
     pub const fn connects(&self, place: &Place) -> bool {
         !self.encrypted || place.public_key.is_some()
     }

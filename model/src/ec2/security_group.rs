@@ -96,7 +96,7 @@ pub enum Peer {
     /// An IPv6 CIDR block. It is stored and returned, but has no effect because tasks have no IPv6 addresses or
     /// connectivity.
     Ipv6(Ipv6Block),
-    /// The prefix list of a gateway endpoint, by its id. It has no addresses.
+    /// The id of a gateway endpoint's prefix list. The list contains no addresses.
     PrefixList(String),
 }
 
@@ -173,8 +173,8 @@ impl SecurityGroup {
         )
     }
 
-    /// Returns whether the group has tags or IPv6 rules, which the first releases did not support and which require
-    /// feature level 2.
+    /// Returns whether the group has tags or IPv6 rules. Both require feature level 2, because Berth's first releases
+    /// did not support them.
     pub fn is_new(&self) -> bool {
         let mut rules = self.ingress.iter().chain(&self.egress);
         !self.tags.is_empty() || rules.any(|rule| matches!(rule.peer, Peer::Ipv6(_)))

@@ -1,13 +1,13 @@
 //! Subnet ids, whose format shows the kind of subnet without a lookup.
 //!
 //! The id of a zone's default subnet encodes the zone's name. Subnets that users create have a separate prefix. A spare
-//! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and counts as created.
-//! Any other id is foreign: Berth did not issue it.
+//! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and it is treated as a
+//! user-created subnet. Any other id is foreign: Berth did not issue it.
 
 use std::fmt::Write as _;
 
-/// The marker after the type prefix in ids from [`id`], which hardly any AWS id has. The bytes of a name follow it in
-/// hexadecimal.
+/// The marker that follows the type prefix in ids from [`id`]. Hardly any AWS id has these digits there. The bytes of a
+/// name follow the marker in hexadecimal.
 const MARK: &str = "be27be";
 
 /// The id prefix of subnets that users create. The whole id has 17 digits, as on AWS.
@@ -16,11 +16,13 @@ const SPARE: &str = "subnet-0be27be00000000";
 
 /// Builds the id of a user-created subnet from a random number.
 pub fn created_id(number: u64) -> String {
-    // Setting the highest bit keeps the id distinct from those of spare subnets.
+    // Setting the highest bit keeps the id distinct from the ids of spare subnets (the default subnets of zone letters
+    // without a zone).
     format!("{CREATED}{:010x}", number >> 24 | 1 << 39)
 }
 
-/// Returns whether the id has the format of a user-created or spare subnet. The subnet need not exist.
+/// Returns whether the id has the format of a user-created subnet, or of a spare subnet (the default subnet of a zone
+/// letter without a zone). The subnet need not exist.
 pub fn is_created(id: &str) -> bool {
     id.starts_with(CREATED)
 }
@@ -30,7 +32,7 @@ pub fn spare_id(letter: char) -> String {
     format!("{SPARE}{:02x}", u32::from(letter))
 }
 
-/// Returns the zone letter encoded in a spare subnet's id, or `None` for any other id.
+/// Returns the zone letter (the `a` of `us-east-1a`) encoded in an id from [`spare_id`], or `None` for any other id.
 pub fn spare_letter(id: &str) -> Option<char> {
     let letter = char::from(u8::from_str_radix(id.strip_prefix(SPARE)?, 16).ok()?);
     (letter.is_ascii_lowercase() && spare_id(letter) == id).then_some(letter)

@@ -23,11 +23,11 @@ const CLUSTER: &str = "ECS_CLUSTER";
 const ATTRIBUTES: &str = "ECS_INSTANCE_ATTRIBUTES";
 /// The maximum nesting depth of archives, MIME parts and scripts within scripts.
 const DEPTH: u8 = 5;
-/// The rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. Text that a
-/// script writes has the script's nesting depth as its rank.
+/// The precedence rank of a value found in a shell variable. If a setting occurs several times, the lowest rank wins. A
+/// value in a script's output has the script's nesting depth as its rank.
 const VARIABLE: u8 = DEPTH + 1;
-/// The rank of a setting that occurs in a form that the parser does not understand, such as a `sed` expression. Every
-/// other occurrence takes precedence.
+/// The precedence rank of a setting in an unsupported form, such as a `sed` expression. Every other occurrence of the
+/// setting takes precedence.
 const MENTION: u8 = DEPTH + 2;
 
 /// The ECS settings in user data.
@@ -175,8 +175,8 @@ impl Reader {
         if !text.contains("ECS_") && !text.contains("encoding") {
             return Ok(());
         }
-        // Charge the worst-case YAML expansion to the budget: each alias may copy the whole document, and nested
-        // aliases multiply.
+        // Count the worst-case YAML expansion against the byte budget: each alias may copy the whole document, and
+        // nested aliases multiply.
         let anchors = u32::try_from(marks(text, '&')).unwrap_or(u32::MAX);
         let copies = (marks(text, '*') + 1).saturating_pow(anchors.min(64));
         self.spend((copies - 1).saturating_mul(text.len()))?;
@@ -205,8 +205,8 @@ impl Reader {
         output.texts.iter().try_for_each(|text| self.text(text, depth))
     }
 
-    /// Searches text that may be written to `ecs.config` for settings. Text that mentions a setting in another form is
-    /// also parsed as a script, because it may be one, such as the argument of `sh -c`.
+    /// Searches for settings in text that may be written to `ecs.config`. If a setting occurs other than as a plain
+    /// assignment, the text may be a script, such as the argument of `sh -c`. It is then also parsed as a script.
     fn text(&mut self, text: &str, depth: u8) -> Result<(), Error> {
         let is_script = text.starts_with("#!");
         let mut is_mentioned = false;

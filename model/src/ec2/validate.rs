@@ -143,8 +143,8 @@ fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> 
         let text = format!("A security group can have at most {RULES_PER_GROUP} rules in each direction.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    // A modified rule keeps the id derived from its original content, so the new rule's derived id may already be
-    // taken.
+    // A modified rule keeps the id derived from its original content. So an existing rule may already have the id that
+    // is derived for the new rule.
     let id = group.rule_id(direction, &rule);
     if group.find_rule(&id).is_some() {
         let hash = crate::core::arn::fnv128(format!("{id} {}", group.generation).as_bytes());

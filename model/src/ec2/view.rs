@@ -51,9 +51,9 @@ impl Addressing {
     /// Chooses the address block for an instance: its current block if it has one, otherwise a free block. Returns
     /// `None` if all blocks are in use.
     ///
-    /// The block of a deregistered instance that is still in the state is the last resort, because its host may not
-    /// know that it was deregistered. The search starts at an offset derived from the instance id, so instances that
-    /// register concurrently rarely choose the same block.
+    /// A deregistered instance may still be in the state. Its block is chosen only as a last resort, because its host
+    /// may not know of the deregistration. The search starts at an offset derived from the instance id, so instances
+    /// that register concurrently rarely choose the same block.
     pub fn choose(&self, state: &Installation, instance: InstanceId) -> Option<Block> {
         let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
         let own = known.and_then(|known| known.network).map(|place| place.block);

@@ -44,7 +44,7 @@ pub struct Command {
     pub put: Vec<Resource>,
     /// The ids of the resources to delete.
     pub delete: Vec<String>,
-    /// The region's zones, sorted. A zone that has no letter yet is assigned one.
+    /// The region's zones, sorted. Any zone without a letter (the `a` of `us-east-1a`) is assigned one.
     pub zones: Vec<String>,
 }
 
@@ -154,7 +154,7 @@ pub struct InternetGateway {
     pub vpc_id: Option<String>,
 }
 
-/// A NAT gateway. It only makes a default route active: the hosts do the address translation.
+/// A NAT gateway. Its only effect is to make a default route active. The hosts do the address translation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NatGateway {
     /// The VPC of the gateway's subnet.

@@ -37,7 +37,7 @@ pub fn id(letter: char, region: &str) -> String {
 // === impl Letters ===
 
 impl Letters {
-    /// Whether no zone has a letter.
+    /// Returns whether no zone has been assigned a letter.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

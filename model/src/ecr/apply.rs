@@ -75,7 +75,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             hosts.drain(..hosts.len().saturating_sub(HOSTS));
         }
     }
-    // Empty tables are left out of snapshots, so clear the hosts to keep the state equal to a restored snapshot.
+    // Snapshots omit empty tables. Clear the registry host names too, so that the state equals its restored snapshot.
     if context.state.ecr.is_empty() {
         context.state.ecr.hosts.clear();
     }

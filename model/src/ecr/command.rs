@@ -23,15 +23,15 @@ pub enum Command {
     AddLayer { repository: String, digest: Digest, size: u64 },
     /// Adds a layer that another repository has.
     MountLayer { repository: String, digest: Digest, from: String },
-    /// Restarts the grace period of layers that a push relies on.
+    /// Restarts the grace period of the layers that a push relies on, so that garbage collection keeps them.
     TouchLayers { repository: String, digests: Vec<Digest> },
-    /// Removes layers, unless an image refers to them or they were used after `unused_since`.
+    /// Removes layers. A layer is kept if an image refers to it, or if it was used after `unused_since`.
     RemoveLayers { repository: String, digests: Vec<Digest>, unused_since: Option<Timestamp> },
     /// Adds an image or a tag.
     PutImage(Box<PutImage>),
     /// Removes tags and images at a user's request.
     DeleteImages { repository: String, deletions: Vec<Deletion> },
-    /// Removes unused images. An image whose tags differ from the listed ones is skipped.
+    /// Removes unused images. An image is skipped if its current tags differ from the tags listed in the command.
     ExpireImages { repository: String, images: Vec<(Digest, Vec<String>)> },
     /// Adds a pull-through cache rule.
     CreateCacheRule(CacheRule),

@@ -1,7 +1,7 @@
 //! Lifecycle policies, evaluated as ECR's user guide describes.
 //!
-//! Every rule is evaluated against all images. A rule then expires only the images that no higher-priority rule
-//! selects.
+//! Every rule is evaluated against all images. A rule does not expire an image that is also selected by a rule of
+//! higher priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Garbage collection of images that a lifecycle policy expires, deleted images that are not in use, and layers that no
-//! image refers to. The blob store then deletes the blobs that the state does not refer to.
+//! Garbage collection of the registry. It removes images expired by a lifecycle policy, deleted images that are not in
+//! use, and layers without references. The blob store then deletes the blobs that the state does not refer to.
 
 use std::time::Duration;
 

@@ -82,7 +82,7 @@ pub struct Layer {
     pub size: u64,
     /// The number of images that refer to this layer.
     pub references: u32,
-    /// The time of the last use. A layer without references is removed one grace period after it.
+    /// The time of the layer's last use. A layer without references is removed one grace period after this time.
     pub used_at: Timestamp,
     /// Whether the layer's bytes are in the blob store. `false` for a layer of a cached image that has not been pulled
     /// yet.
@@ -121,7 +121,7 @@ impl Repository {
         self.layers.get(digest).filter(|layer| layer.is_stored)
     }
 
-    /// Returns the digests of the images that are listed by an index that is not deleted.
+    /// Returns the digests of the images listed in any index, ignoring deleted indexes.
     pub fn indexed(&self) -> BTreeSet<&Digest> {
         self.visible().flat_map(|(_, image)| image.manifest.children.keys()).collect()
     }

@@ -170,7 +170,8 @@ fn an_index_retains_its_images_and_an_image_retains_its_signature() {
     set(&mut machine, Setting::Lifecycle(Some(policy(&[keep(1)]))));
     delete(&mut machine, 1);
     assert_eq!(collect(&mut machine), [1, 2, 3, 4, 101, 102]);
-    // Pushing the first platform image of the next version must not expire the only complete index.
+    // Pushing the first platform image of a new multi-platform version must not expire the previous version's index,
+    // which is the only complete one.
     push(&mut machine, 5, None);
     assert_eq!(planned(&machine), []);
     put(&mut machine, image(6, Some("v1"), &[], &[5])).unwrap();

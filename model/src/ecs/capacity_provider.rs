@@ -15,7 +15,7 @@ mod division;
 
 pub(crate) use division::Division;
 
-/// The providers that every account has.
+/// The built-in capacity providers, which every account has.
 pub const BUILT_IN: [&str; 2] = ["FARGATE", SPOT];
 
 /// The built-in provider for tasks that the owner of a host may interrupt.

@@ -86,9 +86,9 @@ pub struct RecordRefusal {
 pub struct StartTasks {
     /// For service tasks, the service and the generation that the planner read. `None` for standalone tasks.
     pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks, each with its chosen instance. A task that does not fit any more is rejected individually. If it has
-    /// `scheduling.queue`, it is queued instead, as is such a task without an instance. At most
-    /// [`crate::core::limits::TASKS_PER_COMMAND`].
+    /// The tasks, each with its chosen instance. At most [`crate::core::limits::TASKS_PER_COMMAND`]. A task that does
+    /// not fit any more is rejected individually. The exception is a task with `scheduling.queue`, which is queued if
+    /// it does not fit or has no instance.
     pub tasks: Vec<Task>,
 }
 

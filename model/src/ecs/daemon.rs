@@ -71,14 +71,16 @@ pub(crate) fn placement(spec: &pb::Service) -> PlacementRules {
     PlacementRules { constraints: constraints.collect(), strategy: Vec::new() }
 }
 
-/// Rolls a daemon's service back to a revision. Unlike for other services, this restores every setting except the tags.
+/// Rolls a daemon's service back to a revision. Unlike the rollback of an ordinary service, this restores every setting
+/// except the tags.
 pub(crate) fn restore(service: &mut Service, revision: &ServiceRevision) {
     let spec = pb::Service { tags: service.spec.tags.clone(), ..revision.spec.to_owned_message() };
     service.placement = placement(&spec);
     service.spec = Wire::new(spec);
 }
 
-/// The task definition that a daemon's deployment would roll back to. It stays in use even if it is deleted.
+/// Returns the task definition that a daemon's deployment would roll back to. That definition counts as in use even if
+/// it has been deleted.
 pub(crate) fn rollback_definition(service: &Service) -> Option<&TaskDefinitionKey> {
     let deployment = service.key.name.daemon().and_then(|_| service.records.current())?;
     service.records.last_good(deployment.target).map(|revision| &revision.task_definition)

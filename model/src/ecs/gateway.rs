@@ -56,7 +56,7 @@ pub struct Gateway {
 pub enum Association {
     /// The cluster's services may use the gateway.
     Active,
-    /// The cluster is being disassociated. Services that already use the gateway may continue to until they are
+    /// The cluster is being disassociated. Services that already use the gateway may keep using it until they are
     /// updated.
     Leaving,
 }

@@ -1,7 +1,7 @@
 //! The health of a host's container runtime and proxy, as its agent reports it.
 //!
-//! An impaired instance gets no new tasks. Its health says nothing about the tasks that it already has: containers
-//! usually keep running while their runtime hangs.
+//! An impaired instance gets no new tasks. Its existing tasks may still be healthy, because containers usually keep
+//! running while their runtime hangs.
 
 use berth_proto::agent::v1 as wire;
 use serde::{Deserialize, Serialize};

@@ -14,8 +14,9 @@ use crate::ecs::capacity_provider::SPOT;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::task::Task;
 
-/// The attribute that marks an instance as interrupted. Its value is the start time in Unix seconds, with a suffix if
-/// the end of the Spot hours caused the interruption. Only Berth writes it.
+/// The attribute that marks an instance as interrupted. Its value is the start time in Unix seconds. The value has a
+/// suffix if the interruption began because the instance's daily hours for Spot tasks ended. Only Berth writes this
+/// attribute.
 pub const INTERRUPTED: &str = "berth.interrupted";
 /// The attribute that holds the daily [`Hours`] during which an instance accepts Spot tasks.
 pub const HOURS: &str = "berth.spot-hours";
@@ -34,8 +35,8 @@ const DAY: i64 = 24 * 60;
 pub struct Interruption {
     /// The time at which the interruption began.
     pub since: Timestamp,
-    /// Whether the end of the Spot hours caused the interruption, so that it ends when they next begin. Otherwise an
-    /// operator must end it.
+    /// Whether the interruption began because the instance's daily hours for Spot tasks ended. If so, it ends when
+    /// those hours next begin. Otherwise an operator must end it.
     pub by_hours: bool,
 }
 
@@ -61,7 +62,8 @@ pub fn is_interruptible(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|spec| spec.capacity_provider_name() == SPOT)
 }
 
-/// Returns an instance's Spot hours, or `None` if the attribute is missing or malformed.
+/// Returns the daily hours during which an instance accepts Spot tasks, or `None` if the attribute is missing or
+/// malformed.
 pub fn hours(instance: &ContainerInstance) -> Option<Hours> {
     instance.attribute(HOURS)?.parse().ok()
 }

@@ -1,7 +1,7 @@
-//! The timing of host leases, which keep a service with `atMostOne` from running twice.
+//! The timing of host leases, which keep a service with `atMostOne` from running two tasks at once.
 //!
-//! A controller grants a lease only from a linearized state in which the host is connected. So every lease of a lost host
-//! began before the host was declared lost.
+//! A controller grants a lease only after a linearizable read shows that the host is connected. So every lease of a
+//! lost host began before the host was declared lost.
 
 use std::time::Duration;
 
@@ -17,5 +17,5 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Allowance for clock differences between controllers, and for a busy host.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The time after a host is declared lost by which its fenced (`atMostOne`) tasks have certainly exited.
+/// Once a host has been declared lost for this long, its fenced (`atMostOne`) tasks have certainly exited.
 pub const FENCED_AFTER: Duration = DURATION.saturating_add(STOP_TIMEOUT).saturating_add(MARGIN);

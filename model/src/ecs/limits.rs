@@ -22,7 +22,7 @@ pub const LAST_LOG_LINE_BYTES: usize = 256;
 /// The maximum number of task ids that one service event lists; further tasks are only counted.
 pub const TASKS_PER_EVENT: usize = 20;
 
-/// The maximum number of commands in one plan; the planner continues in its next round.
+/// The maximum number of commands in one plan; the next plan continues.
 pub const COMMANDS_PER_PLAN: usize = 200;
 
 /// The maximum number of tasks on one instance; beyond it, the placer chooses another instance.
@@ -38,8 +38,8 @@ pub const STRATEGIES: usize = 5;
 /// The maximum number of distinct reasons stored for tasks that could not be placed; the least frequent are dropped.
 pub const REFUSAL_GROUPS: usize = 20;
 
-/// The maximum number of distinct reasons for excluding instances that a task's placement decision stores; the least
-/// frequent are dropped.
+/// The maximum number of distinct reasons for excluded instances in a task's placement decision; the least frequent are
+/// dropped.
 pub const DECISION_FILTERS: usize = 5;
 
 /// The maximum number of queued tasks in one cluster; a request that would exceed it is rejected.

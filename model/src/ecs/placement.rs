@@ -33,7 +33,7 @@ pub enum Constraint {
 /// A placement strategy, which ranks the instances on which a task fits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
-    /// Prefers the value of a field, such as the zone, that has the fewest tasks of the group.
+    /// Prefers instances in the zone (or with another value of a field) that has the fewest tasks of the group.
     Spread(SpreadField),
     /// Prefers the instance with the least free amount of a resource.
     Binpack(PackField),

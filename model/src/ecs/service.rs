@@ -24,11 +24,11 @@ use rollout::{Records, TaskFailure};
 use settings::DeploymentSettings;
 use task_set::{Controller, TaskSet};
 
-/// The run time after which a task's exit does not count as part of a crash loop.
+/// If a task has run for this long, its exit does not count as part of a crash loop.
 pub const STABLE_RUN: Duration = Duration::from_secs(60);
 
-/// The gap between two crashes after which they do not count as the same crash loop, even if no task ran for
-/// `STABLE_RUN` in between. It is longer than any reasonable crash backoff.
+/// Two crashes this far apart do not count as the same crash loop, even if no task ran for `STABLE_RUN` in between.
+/// This time is longer than any reasonable crash backoff.
 pub const CRASH_MEMORY: Duration = Duration::from_secs(1800);
 
 /// An ECS service, which keeps a desired number of tasks of one task definition running.
@@ -115,12 +115,12 @@ pub struct Deployment {
     pub updated_at: Timestamp,
     /// The number of consecutive tasks that failed to start. Reset to zero when a task reaches RUNNING.
     pub failed_tasks: u32,
-    /// The number of consecutive rounds of crashes, where a crash is a task that stopped on its own before running for
-    /// `STABLE_RUN`. Tasks started before the latest round's first crash belong to that round, so a hundred tasks that
-    /// fail together count once.
+    /// The number of consecutive rounds of crashes. A task crashes if it stops on its own before running for
+    /// `STABLE_RUN`. A round covers all tasks that started before its first crash, so a hundred tasks that fail
+    /// together count once.
     pub crashes: u32,
-    /// When the first crash of the latest round was seen. The backoff for replacement tasks starts at this time, and
-    /// grows with `crashes`.
+    /// When the first crash of the latest round (tasks that fail together) was seen. The backoff for replacement tasks
+    /// starts at this time, and grows with `crashes`.
     pub last_crash_at: Option<Timestamp>,
     /// The deployment's failures, and the resulting halt or backoff.
     #[serde(default)]

@@ -62,7 +62,7 @@ pub struct Task {
     pub stop: Option<Stop>,
     /// The state that the task's agent last reported.
     pub observed: Observed,
-    /// The placement inputs, and the placement decisions other than the instance.
+    /// The inputs to the task's placement, and everything that placement decided except the instance.
     #[serde(default)]
     pub scheduling: Scheduling,
     /// Incremented on every change to the task.
@@ -70,7 +70,7 @@ pub struct Task {
     /// The required image digests by container name, taken from the task's service revision.
     #[serde(default)]
     pub images: Option<Arc<BTreeMap<String, String>>>,
-    /// When the planner found the task failing its health checks. Cleared once the checks pass.
+    /// When the planner found that the task fails its health checks. Cleared once the checks pass.
     #[serde(default)]
     pub unhealthy_at: Option<Timestamp>,
     /// The requested subnets and security groups, if the task has its own IP address.
@@ -138,8 +138,8 @@ pub enum StopCode {
 /// The state of a task as its agent reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
-    /// The sequence number that the agent gave the report, or 0 before the first report. A report without a higher
-    /// number is dropped.
+    /// The sequence number that the agent gave the report, or 0 before the first report. A later report is dropped
+    /// unless its number is higher than this one.
     pub report_version: u64,
     /// The task's lifecycle status, which only moves forward.
     pub last_status: TaskStatus,
@@ -254,11 +254,12 @@ impl Task {
         self.desired == DesiredStatus::Running && self.observed.last_status == TaskStatus::Running
     }
 
-    /// Returns whether the task should stop, but must run until load balancers and service discovery send it no more
-    /// traffic.
+    /// Returns whether the task should stop, but must keep running until load balancers and service discovery have
+    /// stopped sending it traffic.
     pub fn is_held(&self) -> bool {
         let is_known = matches!(self.standing, Some(Standing::Healthy | Standing::Unhealthy));
-        // An exclusive task must exit before its replacement starts, so draining would only prolong the outage.
+        // An exclusive task is one that must exit before its replacement starts. Draining its traffic would only
+        // prolong the outage.
         let drains = is_known && !self.scheduling.is_exclusive();
         self.desired == DesiredStatus::Stopped && drains && self.observed.last_status == TaskStatus::Running
     }
@@ -283,7 +284,8 @@ impl Task {
         !self.is_placed() && !self.is_stopped()
     }
 
-    /// Returns whether the task belongs in its agent's manifest, which it does until it is STOPPED.
+    /// Returns whether the task belongs in its agent's manifest (the set of tasks that the agent should run). A task
+    /// stays there until it is STOPPED.
     pub fn is_on_manifest(&self) -> bool {
         !self.is_stopped()
     }

@@ -17,10 +17,10 @@ pub struct TaskDefinition {
     pub key: TaskDefinitionKey,
     /// Whether new tasks and services may use this revision.
     pub status: TaskDefinitionStatus,
-    /// The definition as the client registered it, with the defaults that ECS echoes filled in. Its ARN, status and
-    /// timestamps are empty.
+    /// The definition as the client registered it, plus the defaults that ECS adds in its responses. Its ARN, status
+    /// and timestamps are empty.
     pub definition: Wire<pb::TaskDefinition>,
-    /// The summary of the definition that planners read.
+    /// The requirements and settings derived from the definition, which planners read.
     pub facts: Facts,
     /// Tags, which the API returns beside the definition.
     pub tags: Vec<Tag>,
@@ -44,7 +44,7 @@ pub enum TaskDefinitionStatus {
     DeleteInProgress,
 }
 
-/// The precomputed summary of a task definition that planners read.
+/// The requirements and settings derived from a task definition, precomputed for planners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Facts {
     /// The task-level `cpu` in CPU units, if set.
@@ -68,7 +68,7 @@ pub struct Facts {
     pub volumes: Vec<Claim>,
 }
 
-/// The attribute of instances that can provide secrets to containers as files.
+/// The attribute that marks a container instance as able to provide secrets to containers as files.
 pub const SECRET_FILES: &str = "berth.capability.secret-files";
 
 /// The attribute of instances whose agent applies the `dockerOptions` of a container.

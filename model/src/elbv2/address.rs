@@ -22,7 +22,7 @@ pub struct Holder {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pool(Arc<[Block]>);
 
-/// The clients that a load balancer serves, which determines the virtual IPs that it may get.
+/// The kind of clients that a load balancer serves. This determines which virtual IPs the load balancer may get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Any client (an internet-facing load balancer).

@@ -115,8 +115,8 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     APPLIED
 }
 
-/// Wakes the reconciler for the services whose target groups start to receive traffic, because their tasks may be in
-/// the alternate target group.
+/// Wakes the service reconciler for each service with a target group that starts to receive traffic. The service's
+/// tasks may be in its other (alternate) target group.
 fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
     fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
         let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(shares);
@@ -172,7 +172,7 @@ pub(crate) fn note(context: &mut Context<'_>, notes: &[StandingNote]) -> Reply {
     for note in notes {
         let known = context.state.tasks.get_mut(&note.task);
         // Ignore an update that does not match the task's desired status. A health verdict from before the stop request
-        // may arrive late, and must not undo the task's release.
+        // may arrive late, and must not overwrite the status that clears the task to stop.
         let is_late =
             |task: &Task| (note.standing == Standing::Released) != (task.desired == DesiredStatus::Stopped);
         let is_news = |task: &Task| !task.is_stopped() && task.standing != Some(note.standing);

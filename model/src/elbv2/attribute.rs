@@ -1,7 +1,7 @@
 //! The attributes of load balancers, listeners and target groups: their keys, defaults and allowed values.
 //!
-//! An attribute that Berth does not implement is stored without effect if it only tunes AWS's infrastructure. If it
-//! promises logs, headers or protection, only its default is accepted.
+//! Berth does not implement every attribute. An unimplemented attribute that only tunes AWS's infrastructure is stored
+//! and has no effect. For one that promises logs, headers or protection, only the default value is accepted.
 
 use std::collections::BTreeMap;
 

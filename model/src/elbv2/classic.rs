@@ -1,8 +1,8 @@
 //! Classic Load Balancers, implemented on top of ordinary (ELBv2) load balancers.
 //!
-//! The settings that the client specified are stored in [`Classic`]. Each change derives the listeners, the attributes
-//! and one target group per listener from them, so proxies and planners need not know the difference. The ELBv2 API
-//! does not show Classic Load Balancers.
+//! The settings that the client specified are stored in [`Classic`]. On each change, the listeners, the attributes and
+//! one target group per listener are derived from those settings, so proxies and planners can treat both kinds of load
+//! balancer alike. The ELBv2 API does not show Classic Load Balancers.
 
 use berth_proto::classic::v1 as pb;
 use serde::{Deserialize, Serialize};

@@ -1,31 +1,33 @@
-//! Reduces the routing table for proxies that support an older table level than the controllers.
+//! Reduces the routing table for proxies that support an older version of the table format (an older table level) than
+//! the controllers do.
 
 use std::collections::BTreeSet;
 
 use berth_proto::traffic::v1 as wire;
 
-/// The routing table level that adds listener rules. An older proxy gets only the listeners that it can serve correctly
-/// without them.
+/// The routing table format version that adds listener rules. An older proxy gets only the listeners that it can serve
+/// correctly without rules.
 const WITH_RULES: u32 = 1;
-/// The routing table level that adds UDP listeners.
+/// The routing table format version that adds UDP listeners.
 const WITH_DATAGRAMS: u32 = 2;
-/// The routing table level that adds TLS to targets, and listeners that are bound to a specific address.
+/// The routing table format version that adds TLS to targets, and listeners that are bound to a specific address.
 const WITH_ADDRESSES: u32 = 3;
 
-/// The routing table level that adds JWT validation to rules.
+/// The routing table format version that adds JWT validation to rules.
 const WITH_TOKENS: u32 = 4;
 
-/// The routing table level that adds listeners for Service Connect names.
+/// The routing table format version that adds listeners for Service Connect names.
 const WITH_NAMES: u32 = 5;
 
-/// The routing table level that adds mTLS tunnels, which reach a target through the proxy on its host.
+/// The routing table format version that adds mTLS tunnels, which reach a target through the proxy on its host.
 const WITH_PASSAGES: u32 = 6;
 
-/// The routing table level from which a proxy receives incremental updates instead of whole tables.
+/// The routing table format version from which a proxy receives incremental updates instead of whole tables.
 pub const WITH_UPDATES: u32 = 7;
 
-/// Returns the routing table for a proxy that supports `level`, without the parts that it would serve incorrectly.
-/// Unless the proxy may receive private keys (`has_keys`), certificates and everything that needs them are removed too.
+/// Returns the routing table for a proxy that supports the format version `level`, without the parts that the proxy
+/// would serve incorrectly. If the proxy may not receive private keys (`has_keys` is false), certificates and
+/// everything that needs them are removed too.
 pub fn understood(mut table: wire::Table, level: u32, has_keys: bool) -> wire::Table {
     if !has_keys {
         table.certificates.clear();

@@ -130,8 +130,8 @@ fn zones(subnets: &[String], mappings: &[pb::SubnetMapping], view: &State) -> Ve
     subnets.iter().map(String::as_str).chain(mapped).map(zone).collect()
 }
 
-/// Clears the zone names so that two specs can be compared. An earlier release may have stored a different zone name
-/// for the same subnet.
+/// Clears the zone names so that the settings of two load balancers can be compared. An earlier Berth release may have
+/// stored a different zone name for the same subnet.
 fn without_zone_names(mut spec: pb::LoadBalancer) -> pb::LoadBalancer {
     spec.availability_zones.iter_mut().for_each(|zone| zone.zone_name = None);
     spec
@@ -253,8 +253,9 @@ pub fn modify_balancer_attributes(
     Ok((shown, command))
 }
 
-/// Returns the command that creates the log group for access logs, if one is needed. Access logs go to the log group
-/// that has the name of the configured S3 bucket, but stacks written for AWS create only the bucket.
+/// Returns the command that creates the log group for access logs, if one is needed. Berth writes access logs to a log
+/// group named after the configured S3 bucket. Stacks written for AWS create only the bucket, so the log group may be
+/// missing.
 fn access_log_group(
     balancer: &LoadBalancer,
     view: &State,

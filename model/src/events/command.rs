@@ -74,7 +74,7 @@ pub struct Routed {
 /// The result of one delivery attempt, and the delivery that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
-    /// The origin whose outbox queue holds the delivery.
+    /// The sender, such as a rule's target or a schedule, whose outbox queue holds the delivery.
     pub origin: Origin,
     /// The delivery's position in its queue when the attempt began.
     pub slot: Slot,

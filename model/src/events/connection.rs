@@ -23,7 +23,7 @@ pub struct Connection {
     /// The authorisation parameters, with the secret values removed.
     pub public: Wire<pb::ConnectionAuthParameters>,
     /// All authorisation parameters, including secrets: the Base64 text of the encoded message, encrypted with the
-    /// sealing key.
+    /// installation's encryption key.
     pub sealed: Vec<u8>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
@@ -52,7 +52,7 @@ pub struct ApiDestination {
 // === impl Connection ===
 
 impl Connection {
-    /// Returns the associated data with which the parameters of the named connection are encrypted.
+    /// Returns the associated data (AAD) for encrypting the parameters of the named connection.
     pub fn seal_of(name: &str) -> String {
         format!("connection:{name}")
     }

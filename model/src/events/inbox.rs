@@ -1,7 +1,8 @@
 //! The inbox: events that are waiting to be matched against rules.
 //!
-//! Berth's own events are stored as [`Fact`]s, which cost `apply` only a reference count increment. The leader renders
-//! them as JSON. Berth's own events and those from PutEvents have separate limits, so users cannot crowd Berth's out.
+//! Berth's own events are stored unrendered, as [`Fact`] values, which cost `apply` only a reference count increment.
+//! The leader renders them as JSON. Berth's own events and those from PutEvents have separate limits, so users' events
+//! cannot crowd out Berth's.
 
 use std::sync::Arc;
 

@@ -25,8 +25,8 @@ pub const BATCH_BYTES: usize = 1 << 20;
 pub const PATTERN_CHARACTERS: usize = 4_096;
 /// The maximum nesting depth of objects in an event pattern.
 pub const PATTERN_DEPTH: usize = 32;
-/// The maximum number of comparisons for matching one event against one rule. Beyond it, the event is dropped for that
-/// rule, which counts and reports the drop.
+/// The maximum number of comparisons for matching one event against one rule. If matching needs more, the event is
+/// dropped for that rule, and the drop is counted and reported.
 pub const MATCH_STEPS: usize = 100_000;
 /// The maximum number of variables of an input transformer. Source: EventBridge API.
 pub const INPUT_PATHS: usize = 100;
@@ -37,10 +37,10 @@ pub const INBOX_EVENTS: usize = 50_000;
 pub const INBOX_BYTES: usize = 16 << 20;
 /// The maximum total size of all pending deliveries. A delivery that does not fit is dropped and counted.
 pub const OUTBOX_BYTES: usize = 64 << 20;
-/// A target's queue may grow only while the outbox's free space is at least this many times the queue's size, so that
-/// stuck targets leave room for others.
+/// A target's queue may grow only while the outbox's free space is at least the queue's size multiplied by this factor.
+/// This ensures that stuck targets leave room for other targets.
 pub const OUTBOX_RESERVE: usize = 4;
-/// The fixed size that each stored event or delivery counts towards the limits, in addition to its texts.
+/// The fixed overhead that is added to the text size of each stored event or delivery when the size limits are checked.
 pub const OVERHEAD_BYTES: usize = 512;
 /// The maximum length of a stored delivery error message. A longer one is truncated.
 pub const ERROR_CHARACTERS: usize = 512;
@@ -53,16 +53,17 @@ pub const AGE_SECONDS: std::ops::RangeInclusive<u32> = 60..=86_400;
 /// the default maximum event age.
 pub const LONGEST_BACKOFF: Duration = Duration::from_secs(480);
 
-/// The maximum length of a chain of tasks in which each is started by an event of the previous one. A delivery that
-/// would extend the chain is dropped.
+/// The maximum length of a chain of tasks in which each task is started by an event from the previous task. A delivery
+/// that would exceed this length is dropped.
 pub const CHAIN_TASKS: u8 = 10;
 /// The length from which a chain of rule-started tasks is treated as a possible loop.
 pub const LONG_CHAIN: u8 = 3;
-/// The maximum number of possibly looping deliveries to one task target within [`LOOP_WINDOW`]: those caused by tasks
-/// of the target's own rule, or by a long chain. Further ones are dropped.
+/// The maximum number of possibly looping deliveries to one task target within [`LOOP_WINDOW`]. Further ones are
+/// dropped. A delivery is possibly looping if it was caused by a task of the target's own rule, or by a long chain of
+/// rule-started tasks.
 pub const LOOP_DELIVERIES: u32 = 100;
 /// The period over which [`LOOP_DELIVERIES`] is counted.
 pub const LOOP_WINDOW: Duration = Duration::from_secs(600);
-/// The minimum interval between two failures of one target in the history, so that a failing target cannot displace
-/// other entries.
+/// The minimum interval between two history entries about failures of the same target, so that a failing target cannot
+/// displace other entries.
 pub const HISTORY_INTERVAL: Duration = Duration::from_secs(300);

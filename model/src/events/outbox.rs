@@ -1,4 +1,5 @@
-//! The outbox: pending event deliveries, in one queue for each origin, and the outcomes of earlier deliveries.
+//! The outbox: pending event deliveries, and the outcomes of earlier deliveries. There is one queue for each origin
+//! (the sender, such as a rule's target or a schedule).
 //!
 //! Any service's `apply` can enqueue a delivery. The leader attempts the deliveries that are due and records the
 //! results, so delivery is at least once.
@@ -25,7 +26,7 @@ pub struct Outbox {
     bytes: usize,
 }
 
-/// The sender of a delivery. The service that owns it calls [`Outbox::forget`] when the sender is deleted.
+/// The sender of a delivery. When the sender is deleted, the service that owns the sender calls [`Outbox::forget`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Origin {
     /// One target of an EventBridge rule. `target` is the target's id.
@@ -266,7 +267,8 @@ impl Delivery {
         self.created_at.plus(Duration::from_secs(self.target.retry.max_age_seconds.into()))
     }
 
-    /// Returns the delivery's size in a snapshot, where its event and target are not shared with other deliveries.
+    /// Returns the size that the delivery takes up in a snapshot. A snapshot stores a separate copy of the event and
+    /// the target for each delivery.
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.event.len() + self.target.bytes()
     }

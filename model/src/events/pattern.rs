@@ -1,8 +1,8 @@
 //! EventBridge event patterns. Source: EventBridge user guide, "Comparison operators for use in event patterns".
 //!
 //! An event matches if every field of the pattern matches, and a field matches if any of its values does. Fields below
-//! an array of objects must match within one element. `$or` is not expanded into combinations, so it costs no more than
-//! its text, and every match has a budget of steps.
+//! an array of objects must match within one element. `$or` is not expanded into combinations, so its cost is bounded
+//! by the length of its text. Every match is limited to a fixed number of steps.
 
 use serde_json::{Map, Value};
 
@@ -65,8 +65,8 @@ impl Pattern {
         self.0.matches(Some(event), &mut Budget(MATCH_STEPS))
     }
 
-    /// Returns the bit set of the kinds of Berth's own events that could match the pattern, judging by their `source`
-    /// and `detail-type`.
+    /// Returns a bit set of the kinds of event that Berth emits and the pattern could match. Only `source` and
+    /// `detail-type` are considered.
     pub fn kinds(&self) -> u32 {
         let possible = Kind::ALL.into_iter().filter(|kind| {
             let (source, detail_type) = kind.names();

@@ -136,7 +136,7 @@ fn deployments_and_service_actions_are_recorded() {
         steady: false,
         retire: false,
         events: vec![
-            // As an entry below `ACTION_LEVEL` has it.
+            // A plain text event, as log entries store it below the feature level `ACTION_LEVEL`.
             "(service web) is unable to consistently start tasks successfully.".to_owned().into(),
             "other".to_owned().into(),
             ServiceAction::SteadyState.with("any wording".to_owned()),

@@ -53,7 +53,7 @@ fn page_of<T>(
     Ok(bounds.cut(items, Order::Ascending, key))
 }
 
-/// Returns `text`, or `None` if it is empty, which is also how an absent field reads.
+/// Returns `text`, or `None` if it is empty. An absent field is also read as an empty string.
 fn given(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }

@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn pages_add_up_to_the_whole_result() {
         let mut dice = Dice::new(1);
-        // With a budget of 700 the range has to be split.
+        // An evaluation budget of 700 is small enough that the time range has to be split.
         let rows = [
             ("[m1, m2]", 700),
             ("m1 + m2", 700),

@@ -34,7 +34,8 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
     }
 }
 
-/// Applies a host command to one region. Only `Reseal` is regional; other commands are rejected.
+/// Applies a host command to one region. Only `Reseal`, which re-encrypts values, is regional. Other commands are
+/// rejected.
 pub(crate) fn apply_in_region(context: &mut Context<'_>, command: &Command) -> Reply {
     let Command::Reseal(values) = command else { return Err(not_regional()) };
     values.iter().for_each(|value| reseal_in_region(context.state, value));

@@ -114,8 +114,8 @@ pub fn check_usable(token: &JoinToken, now: Timestamp) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns every encrypted value that a `Reseal` command for `region` can replace. For the home region, this includes
-/// the installation-wide values. `host::apply` must handle the same kinds of record.
+/// Returns every encrypted value that a `Reseal` (re-encrypt) command for `region` can replace. For the home region,
+/// this includes the installation-wide values. `host::apply` must handle the same kinds of record.
 pub fn sealed_values<'a>(
     installation: &'a Installation,
     region: &'a State,

@@ -11,7 +11,7 @@ use crate::core::time::Timestamp;
 pub struct AccessKey {
     /// The access key id, which the caller sends with each request.
     pub id: String,
-    /// The secret, encrypted with the installation's sealing key.
+    /// The secret, encrypted with the installation's encryption key.
     pub sealed_secret: Vec<u8>,
     /// Determines which calls the key may make.
     pub role: Role,
@@ -55,9 +55,9 @@ pub enum Role {
     User,
 }
 
-/// The stored form of an access key. Versions before feature level 13 ignore `user` and `expires_at`, and would treat a
-/// key that has either as a permanent administrator key. Such a key is therefore stored with [`Role::User`], which
-/// those versions cannot decode, even if it has no user.
+/// The stored form of an access key. Berth versions before feature level 13 ignore `user` and `expires_at`, so they
+/// would treat a key with either field as a permanent administrator key. Such a key is therefore stored with
+/// [`Role::User`], even if it has no user, because those versions cannot decode that role.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     id: String,
@@ -76,7 +76,8 @@ struct Stored {
 
 #[derive(Serialize, Deserialize)]
 struct Limits {
-    /// The key's actual role, since `Stored::role` is always `User` for a limited key.
+    /// The key's actual role. It is needed because `Stored::role` is always `User` for a key that has a user or an
+    /// expiry time.
     role: Role,
     user: Option<String>,
     expires_at: Option<Timestamp>,

@@ -1,8 +1,8 @@
 //! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
 //!
-//! `built_in/aws.json` has the AWS managed policies that ECS users attach, reduced to the services that Berth has and
-//! extended by the corresponding `berth:` actions. Policies of other AWS services are included so that stacks can
-//! attach them. The remaining built-in policies are the [presets](super::preset).
+//! `built_in/aws.json` has the AWS managed policies that ECS users attach. They are reduced to the services that Berth
+//! has, and extended with the corresponding `berth:` actions. Policies of other AWS services are included so that
+//! stacks can attach them. The remaining built-in policies are the [presets](super::preset).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -55,8 +55,8 @@ pub const USER_INLINE_SIZE: usize = 2_048;
 /// The maximum total size of a group's inline policies, in characters.
 pub const GROUP_INLINE_SIZE: usize = 5_120;
 
-/// A policy's length in bytes, including white space, may be at most this multiple of its size limit. Berth's own
-/// limit, because the text is stored.
+/// A policy's length in bytes, including white space, may be at most its size limit multiplied by this factor. Berth
+/// adds this limit because it stores the whole text.
 pub const WHITE_SPACE_FACTOR: usize = 4;
 
 /// The maximum number of steps in one policy evaluation, after which the request is denied. Berth's own limit: a user

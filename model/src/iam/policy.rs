@@ -1,7 +1,7 @@
-//! AWS's policy language: documents, and the decision that a set of them gives for a request.
+//! AWS's policy language: policy documents, and how a set of documents allows or denies a request.
 //!
-//! A [`Document`] is parsed once, when it is written or loaded, and keeps its text byte for byte. [`evaluate`] is a pure
-//! function that does a bounded amount of work. A stored document that does not parse denies every request.
+//! A [`Document`] is parsed once, when it is written or loaded, and keeps its text byte for byte. [`evaluate`] is a
+//! pure function that does a bounded amount of work. A stored document that does not parse denies every request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -80,8 +80,8 @@ impl Document {
         Ok(document)
     }
 
-    /// Loads a stored document, which an older version may have validated less strictly. Parse errors are retained in
-    /// the document instead of being returned.
+    /// Loads a stored document, which an older Berth version may have validated less strictly. Parse errors are
+    /// retained in the document instead of being returned.
     pub fn stored(text: &str) -> Self {
         let statements = parse::statements(text).map_err(|mistake| mistake.locate(text));
         let misuse = [Kind::Identity, Kind::Trust, Kind::Resource, Kind::Repository].map(|kind| {

@@ -60,11 +60,12 @@ const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
     ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job";
 
-/// Actions that create resources which a service needs outside its cluster and which no cluster owns.
+/// Actions that create shared resources, such as task definitions and log groups. A service needs these resources, but
+/// no cluster owns them.
 const CREATE_SHARED: &str =
     "ecs:RegisterTaskDefinition logs:CreateLogGroup servicediscovery:CreateHttpNamespace";
 
-/// Actions that create resources which belong to the cluster named in their `berth:cluster` tag.
+/// Actions that create resources owned by a cluster. A resource's `berth:cluster` tag names its cluster.
 const CREATE_OWNED: &str = "ec2:CreateSecurityGroup elasticloadbalancing:CreateLoadBalancer \
     elasticloadbalancing:CreateTargetGroup secretsmanager:CreateSecret";
 
@@ -86,7 +87,7 @@ const IMAGES: &str = "ecr:CreateRepository ecr:BatchCheckLayerAvailability ecr:*
 const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
     ssm:*Parameter*";
 
-/// Actions that a cluster's administrator has in addition to a deployer's. They exclude registering hosts.
+/// Actions that a cluster's administrator may call in addition to a deployer's actions. They exclude registering hosts.
 const OPERATE: &str = "ecs:CreateCluster ecs:UpdateCluster* ecs:DeleteCluster ecs:ExecuteCommand \
     ecs:UpdateContainerInstancesState ecs:PutAttributes ecs:DeleteAttributes ssm:StartSession berth:OpenConduit \
     berth:DrainInstances berth:*Volume berth:CancelVolumeOperation";
@@ -188,7 +189,8 @@ impl Preset {
             allow("Deploy", &[DEPLOY], &["*"], in_cluster()),
             allow("CreateShared", &[CREATE_SHARED], &["*"], None),
             allow("PassTaggedRoles", &["iam:PassRole"], &["*"], Some(passable)),
-            // Deny host access, because a host may also run a controller, which root on that host could take over.
+            // Deny access to hosts: a host may also run a controller, and root on that host could take the controller
+            // over.
             json!({
                 "Sid": "NoHostAccess", "Effect": "Deny", "Action": "*", "Resource": "*",
                 "Condition": {"Bool": {"berth:host-access": "true"}},

@@ -1,5 +1,5 @@
 //! Computes the Route 53 tables that result from a command. Validation and `apply` share this code, so a request that
-//! lost a race gets the same error.
+//! loses a race gets the same error from `apply` as validation would have given.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

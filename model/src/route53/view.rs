@@ -26,7 +26,8 @@ impl Tables {
             || (self.zones.ptr_eq(&other.zones) && self.records.ptr_eq(&other.records))
     }
 
-    /// Adds the differences from `told`, the tables last sent, to the update for an agent in `region`.
+    /// Adds the changes since `told` to the update for an agent in `region`. `told` is the version of the tables that
+    /// the agent was last sent.
     pub fn add_news(&self, told: &Self, region: &str, news: &mut wire::Names) {
         if !self.zones.ptr_eq(&told.zones) && self.zones != told.zones {
             let zones = self.zones().filter_map(|zone| visible(zone, region)).collect();

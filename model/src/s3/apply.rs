@@ -27,8 +27,8 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
     APPLIED
 }
 
-/// Whether the blobs that a write reuses are still referenced by the copy source or the upload, and so cannot have been
-/// deleted.
+/// Whether the copy source or the multipart upload still refers to the blobs that a write reuses. If so, those blobs
+/// cannot have been deleted.
 fn has_its_parts(tables: &Tables, bucket: &str, write: &Write) -> bool {
     let parts = &write.object.parts;
     if let Some((bucket, key)) = &write.copy_of {

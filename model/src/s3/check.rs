@@ -33,7 +33,7 @@ fn attribute_bytes(attributes: &berth_proto::s3::v1::Attributes) -> usize {
     [&attributes.headers, &attributes.metadata, &attributes.tags].into_iter().map(pair_bytes).sum()
 }
 
-/// Estimates the memory of a string map. Each pair has an overhead of two strings and a map slot.
+/// Estimates the memory that a string map uses. Each key-value pair has an overhead of two strings and a map entry.
 fn pair_bytes(pairs: &std::collections::BTreeMap<String, String>) -> usize {
     pairs.iter().map(|(name, value)| 48 + name.len() + value.len()).sum()
 }

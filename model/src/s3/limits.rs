@@ -28,7 +28,7 @@ pub const LIFECYCLE_RULES: usize = 50;
 pub const RULE_ID_BYTES: usize = 255;
 /// The maximum number of keys in one page of a listing, and in one `DeleteObjects` request. Source: S3.
 pub const KEYS_PER_CALL: usize = 1_000;
-/// The maximum number of objects that one command expires.
+/// The maximum number of expired objects that one command deletes.
 pub const EXPIRED_AT_ONCE: usize = 200;
 /// The maximum number of multipart uploads in progress per bucket.
 pub const UPLOADS: usize = 1_000;

@@ -1,4 +1,4 @@
-//! Fires one job and advances its runs.
+//! Starts the runs of one scheduled job when they are due, and follows them until they end.
 //!
 //! A run, the job's newest fire time and the run's deliveries are written in one log entry, which is rejected if the
 //! history has changed since planning. So no leader can skip a fire time or record it twice.
@@ -22,26 +22,27 @@ use crate::state::State;
 mod follow;
 mod invoke;
 
-/// The maximum number of fire times that one planning round processes.
+/// The maximum number of fire times that one call of the planner processes.
 const FIRE_TIMES_PER_ROUND: usize = 500;
-/// The maximum number of run attempts that one planning round starts, so that their deliveries fit into a log entry.
+/// The maximum number of run attempts that one call of the planner starts, so that their deliveries fit into a log
+/// entry.
 const STARTS_PER_ROUND: usize = 4;
 const MISSED: &str = "No leader was available at the fire time, or the cluster was restored afterwards.";
 const PAST: &str = "The fire time had passed when the schedule was created or enabled.";
 
-/// The working state of one planning round for one job.
+/// The working state of one call of the planner for one job.
 struct Round<'a> {
     view: &'a State,
     history: &'a History,
     now: Timestamp,
     fired_through: Option<Timestamp>,
-    /// The job's active runs and the runs that this round adds, by id.
+    /// The job's active runs and the runs that this call of the planner adds, by id.
     runs: BTreeMap<u64, Run>,
     deliveries: Vec<(Origin, Delivery)>,
     plan: Plan,
 }
 
-/// Plans the commands that fire one job and advance its runs.
+/// Plans the commands that start one job's due runs and update its active runs.
 pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
     let (job, empty) = (view::job(key, view), History::default());
     let history = match view.schedules().history(key) {
@@ -117,8 +118,8 @@ impl Round<'_> {
             let Some(time) = times.next_if(|time| *time <= now) else { break };
             let is_newest = times.peek().is_none_or(|next| *next > now);
             let limit = if is_newest { CATCHES_UP_WITHIN } else { ALWAYS_RUNS_WITHIN };
-            // A fire time before a restore is not run, because the installation that was backed up may already have run
-            // it.
+            // Start no run for a fire time from before a restore, because the installation that was backed up may
+            // already have started that run.
             let is_before_restore = self.view.restored_at().is_some_and(|restored_at| time <= restored_at);
             if now.since(time) > limit || is_before_restore {
                 self.miss(time, if time <= job.timing.since { PAST } else { MISSED });

@@ -83,7 +83,8 @@ pub struct Run {
 /// The status of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
-    /// The run waits for its start time in a flexible window, for the run that it replaces to stop, or for a rerun.
+    /// The run is waiting for one of three things: its start time in a flexible window, the end of the run that it
+    /// replaces, or a rerun.
     #[default]
     Waiting,
     /// The run's deliveries are in the outbox.

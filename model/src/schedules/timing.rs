@@ -9,7 +9,7 @@ use crate::core::time::Timestamp;
 
 const INSTANT: Duration = Duration::from_millis(1);
 
-/// When a job fires. A one-time job ignores everything but its expression and zone, as on AWS.
+/// When a job fires. For a one-time job, only the expression and the time zone apply, as on AWS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
     /// `cron(...)`, `rate(...)` or `at(...)`.

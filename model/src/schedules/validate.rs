@@ -22,7 +22,7 @@ mod target;
 
 pub use target::universal;
 
-/// Limits of a schedule's fields. Source of these three: EventBridge Scheduler API.
+/// The maximum lengths of a schedule's name, expression and description. Source: EventBridge Scheduler API.
 const NAME_LENGTH: usize = 64;
 const EXPRESSION_LENGTH: usize = 256;
 const DESCRIPTION_LENGTH: usize = 512;

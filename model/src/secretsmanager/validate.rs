@@ -43,8 +43,8 @@ pub struct Sealed<'a> {
     pub value: Option<&'a [u8]>,
     /// Whether the value is binary data, encoded as Base64.
     pub is_binary: bool,
-    /// Returns whether a stored version holds the same value. The handler supplies this, because the comparison needs
-    /// the sealing key.
+    /// Returns whether a stored version holds the same value as the request. The handler supplies this function,
+    /// because the comparison needs the encryption key.
     pub is_in: &'a dyn Fn(&SecretVersion) -> bool,
 }
 
@@ -318,8 +318,8 @@ fn dated(at: Timestamp, secret: &Secret) -> String {
     format!("{:020} {}", at.unix_ms(), secret.name)
 }
 
-/// Detects a retried request, and returns the id of the version that it created before, which equals its client token.
-/// Returns an error if that version has a different value.
+/// Detects a retried request, and returns the id of the version that the first attempt created. That id equals the
+/// request's client token. Returns an error if that version has a different value.
 fn repeated(
     secret: &Secret,
     token: Option<&str>,

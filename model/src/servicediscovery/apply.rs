@@ -45,8 +45,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Creates or updates a namespace. Rejects the command as stale if its generation is not the next one, or if another
-/// namespace has taken its name.
+/// Creates or updates a namespace. Rejects the command as stale if its generation does not directly follow the stored
+/// generation, or if another namespace has taken the name.
 fn put_namespace(context: &mut Context<'_>, namespace: &Namespace) -> Result<(), Rejection> {
     let tables = &context.state.discovery;
     check(namespace.generation, tables.namespace(&namespace.id).map(|known| known.generation))?;

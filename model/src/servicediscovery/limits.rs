@@ -1,7 +1,7 @@
 //! The limits of Cloud Map, and what happens when each is reached.
 
 /// The maximum number of namespaces in a region; creating another is rejected. Source of this and the following limits:
-/// Cloud Map quotas, of which this one is adjustable.
+/// Cloud Map quotas. On AWS, the namespace quota is adjustable.
 pub const NAMESPACES: usize = 500;
 
 /// The maximum number of services in a namespace; creating another is rejected. Source: Cloud Map quotas.

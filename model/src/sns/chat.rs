@@ -1,4 +1,4 @@
-//! Messages for chat webhooks: events and alarms as sentences, in the JSON of Slack, Mattermost and Discord.
+//! Formats events and alarms as sentences for chat webhooks, in the JSON that Slack, Mattermost and Discord accept.
 
 use serde_json::{Value, json};
 

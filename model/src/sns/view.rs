@@ -9,7 +9,7 @@ use crate::events::pattern::{Fields, Pattern};
 use crate::iam::policy::{self, Attached, Caller, Context, Policies, Request};
 use crate::state::State;
 
-/// The service principal as which CloudWatch alarms publish.
+/// The service principal that CloudWatch alarms use when they publish to a topic.
 pub const ALARMS: &str = "cloudwatch.amazonaws.com";
 
 /// Returns the topic with this ARN, or an error message if it does not exist.
@@ -45,8 +45,8 @@ pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &Stat
     Err(format!("The policy of the topic {} does not allow sns:Publish for {service}.", topic.name))
 }
 
-/// Returns the command that sends a message to the topic's confirmed subscriptions whose filter policies match, or
-/// `None` if there are none.
+/// Returns the command that sends a message to the topic's subscribers, or `None` if nobody would receive it. A
+/// subscription receives the message if it is confirmed and its filter policy matches.
 pub fn fan_out(topic_arn: &str, message: &Message, view: &State) -> Option<Command> {
     let body = std::cell::LazyCell::new(|| serde_json::from_str::<Value>(&message.text).unwrap_or_default());
     let attributes = message.attribute_values();

@@ -26,12 +26,12 @@ pub struct ParameterVersion {
     /// The version number, starting at 1.
     pub version: u64,
     pub kind: ParameterType,
-    /// The value, encrypted with the installation's sealing key.
+    /// The value, encrypted with the installation's encryption key for secrets (the sealing key).
     pub sealed_value: Vec<u8>,
     /// The parameter's description as of this version.
     pub description: String,
-    /// The KMS key id from the request. It is only echoed back: values are always encrypted with the installation's
-    /// sealing key.
+    /// The KMS key id from the request. It is only echoed back: values are always encrypted with the installation's own
+    /// key.
     pub key_id: String,
     /// The parameter tier: `Standard` or `Advanced`.
     pub tier: String,
@@ -43,8 +43,8 @@ pub struct ParameterVersion {
     /// The labels on this version. A label is on at most one version of a parameter at a time.
     #[serde(default)]
     pub labels: Vec<String>,
-    /// A regular expression that this value matches. Later versions must match it too, unless they set another. Empty
-    /// if there is no pattern.
+    /// A regular expression that this value matches, or empty if there is none. Later versions of the parameter must
+    /// match it too, unless they set another pattern.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub allowed_pattern: String,
 }
@@ -54,8 +54,8 @@ pub struct ParameterVersion {
 pub struct Parameter {
     /// The name: a path such as `/prod/db`, or a single word.
     pub name: String,
-    /// The versions, oldest first. Never empty. At the limit, the oldest version without a label is evicted. Each is in
-    /// an `Arc`, so that a write does not copy the history.
+    /// The parameter's versions, oldest first. Never empty. At the version limit, the oldest version without a label is
+    /// evicted. Each version is in an `Arc`, so that a write does not copy the history.
     pub versions: Vec<Arc<ParameterVersion>>,
     #[serde(default)]
     pub tags: BTreeMap<String, String>,

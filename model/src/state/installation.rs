@@ -23,7 +23,7 @@ use crate::{access, host, iam, route53, s3};
 pub struct Installation {
     /// The installation's id in hexadecimal. Empty before the bootstrap.
     pub(crate) cluster_id: String,
-    /// The feature level, which every controller supports.
+    /// The feature level, which determines the commands that may be used. Every controller supports this level.
     #[serde(default)]
     pub(crate) level: u32,
     /// Access keys, keyed by id.

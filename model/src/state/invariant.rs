@@ -198,8 +198,8 @@ fn check_records(service: &Service, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Checks that `ended_at` lists exactly the stopped tasks and INACTIVE resources, because the reaper finds them only
-/// there.
+/// Checks that `ended_at` lists exactly the stopped tasks and INACTIVE resources. The reaper, which deletes them later,
+/// looks only in that table.
 fn check_ended(state: &State, violations: &mut Vec<Violation>) {
     let tasks = state.tasks.values().filter(|task| task.is_stopped()).map(|task| Ended::Task(task.id));
     let services = state.services.values().filter(|service| service.status == ServiceStatus::Inactive);

@@ -24,8 +24,8 @@ impl Installation {
         }
     }
 
-    /// Returns the region that holds a referenced resource: the region in `reference` if it is an ARN with one,
-    /// otherwise `home`.
+    /// Returns the region that holds a referenced resource. If `reference` is an ARN that names a region, that is the
+    /// result. Otherwise the result is `home`.
     pub fn where_is(&self, reference: &str, home: &RegionView) -> RegionView {
         match region_of(reference)
             .filter(|region| !region.is_empty() && !home.is_called(&Region::new(region)))
@@ -79,11 +79,11 @@ impl State {
         }
     }
 
-    /// Returns whether the region can be dropped: it has no resources, and no task definition family whose revision
-    /// numbers must not be reused.
+    /// Returns whether the region can be dropped. That requires it to have no resources. It must also have no record of
+    /// a task definition family, because revision numbers must not be reused.
     pub(crate) fn is_vacant(&self) -> bool {
-        // Destructure without `..`, so that a new table fails to compile until it is handled here. Otherwise its data
-        // could be dropped with the region.
+        // Destructure without `..`, so that adding a table is a compile error until it is handled here. Otherwise the
+        // new table's data could be dropped with the region.
         let Self {
             clusters,
             families,
@@ -112,8 +112,8 @@ impl State {
             events,
             schedules,
             sns,
-            // These belong to a cluster or a task definition family, which are checked above, or only describe past
-            // resources.
+            // The following tables need no check. Their entries either belong to a cluster or task definition family
+            // (checked above), or only describe past resources.
             task_definitions: _,
             services: _,
             tasks: _,

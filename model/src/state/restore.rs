@@ -19,8 +19,8 @@ impl State {
 
 impl Installation {
     /// Advances a restored state to `revision`, which must be later than any revision that a client or agent may have
-    /// seen. Also sets every manifest generation to `revision`, because agents ignore manifests older than the one they
-    /// have.
+    /// seen. Also sets every manifest generation to `revision`, because an agent ignores manifests older than its
+    /// current manifest.
     pub fn go_on_at(&mut self, revision: Revision, now: Timestamp) {
         self.change_regions(|region| {
             region.restored_at = Some(now);

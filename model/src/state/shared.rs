@@ -21,8 +21,8 @@ pub(crate) struct Shared {
 impl Shared {
     /// Returns the values that commands in `region` see. `None` means the home region.
     pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
-        // Below `SHARED_LEVEL`, commands outside the home region saw zeros. Those log entries must have the same effect
-        // in every replay.
+        // Below the feature level `SHARED_LEVEL`, commands outside the home region saw zeros for these values. Log
+        // entries from that time must have the same effect in every replay.
         if region.is_some() && installation.level < SHARED_LEVEL {
             return Self::default();
         }

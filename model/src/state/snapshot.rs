@@ -13,20 +13,20 @@ use serde::Serialize;
 use super::{Installation, State};
 use crate::core::messagepack::{self, Malformed};
 
-/// The version of the snapshot layout. Raised only when an older reader would misread a snapshot, not when a field is
-/// added.
+/// The version of the snapshot layout. Raised only when an older Berth build would misread a snapshot, not when a field
+/// is added.
 const LAYOUT_VERSION: u8 = 2;
 
-/// The layout version of a snapshot with only the home region. Builds that predate regions accept this version, so it
-/// must not be used with more regions, which they would silently drop.
+/// The layout version of a snapshot with only the home region. Builds that predate regions accept this version, and
+/// would silently drop any other regions. So it must not be used for a snapshot with several regions.
 const ONE_REGION: u8 = 1;
 
-/// The error for bytes that are not a snapshot that this build can read.
+/// The error returned when this build cannot decode the bytes as a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("the snapshot is empty")]
     Empty,
-    /// The snapshot was written by a newer build.
+    /// The snapshot was written by a newer build of Berth than this one.
     #[error("the snapshot has layout version {found}, this build reads {LAYOUT_VERSION}")]
     Version { found: u8 },
     /// The snapshot's body is not a valid MessagePack encoding of the state.
@@ -34,8 +34,8 @@ pub enum DecodeError {
     Malformed(#[source] Malformed),
 }
 
-/// Empty fields written into each additional region of a snapshot. Earlier versions used one type for regions and the
-/// installation, and cannot read a region without them.
+/// Empty fields that a snapshot includes for each region other than the home region. Earlier Berth versions used one
+/// type for regions and the installation, and cannot read a region without these fields.
 #[derive(Default, Serialize)]
 struct RequiredByEarlierVersions {
     cluster_id: String,

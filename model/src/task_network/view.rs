@@ -116,7 +116,7 @@ impl Fleet {
                 | Change::History => false,
             };
         }
-        // Changes older than the state that this view was built from may be replayed, so never lower the revision.
+        // Changes that this view already includes may be replayed, so never lower the view's revision.
         self.revision = self.revision.max(revision);
         is_touched
     }
@@ -152,8 +152,8 @@ impl Fleet {
         true
     }
 
-    /// Updates a region's security groups, whose rules or names may have changed. Returns whether any did. Takes
-    /// constant time if none did.
+    /// Updates a region's security groups, whose rules or names may have changed. Returns whether any group changed.
+    /// Takes constant time if none did.
     fn follow_groups(&mut self, region: &State) -> bool {
         let key = region.region().cloned();
         if region.security_groups.is_empty() {

@@ -166,7 +166,8 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
         }
     }
     if operation.phase >= Phase::Succeeded {
-        // A new epoch invalidates every copy that the operation made and that no task has used.
+        // Raising the volume's version (epoch) invalidates the copies that this operation made, unless a task has used
+        // them.
         volume.epoch = context.revision;
     }
     put(context, Volume { operation: Some(operation), ..volume });
@@ -190,7 +191,7 @@ fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &S
 
 fn stop_users(context: &mut Context<'_>, volume: &Volume, reason: String) {
     let tasks = view::users(context.state, volume).map(|(task, _)| task.id).collect();
-    // Ignore the result: only a stop issued by a service's planner can be rejected.
+    // Ignore the result. A command to stop tasks can be rejected only if it comes from a service's planner.
     let _ = task::stop(context, &StopTasks { service: None, tasks, code: StopCode::UserInitiated, reason });
 }
 

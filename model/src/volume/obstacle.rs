@@ -16,11 +16,11 @@ pub enum Obstacle {
     HostLost,
     /// An operation on the volume is in progress.
     Busy(Kind),
-    /// This task writes to the volume and has not exited yet.
+    /// The task with this id writes to the volume and has not exited yet.
     Writer(TaskId),
     /// The volume's data is in this Docker volume or host path, but the task definition mounts a different one.
     OtherSource(String),
-    /// The service has been using a different copy of the volume, on this instance.
+    /// The service has been using a different copy of the volume, on the container instance with this id.
     OtherCopy(InstanceId),
 }
 

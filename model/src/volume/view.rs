@@ -40,15 +40,16 @@ pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&
     })
 }
 
-/// Returns whether the volume's tasks have stopped, so that its operation may start copying. Only a restore to another
-/// instance ignores tasks on a lost host.
+/// Returns whether the volume's tasks have stopped, so that the volume operation may start copying. Tasks on a lost
+/// host count as stopped only for a restore to another instance.
 pub fn is_quiet(view: &State, volume: &Volume) -> bool {
     let abandons_host =
         volume.active_operation().is_some_and(|it| it.kind == Kind::Restore && it.from != Some(it.to));
     users(view, volume).all(|(task, _)| abandons_host && !view.is_reachable(task))
 }
 
-/// Returns the persistent volumes used by a task whose definition has these `facts`.
+/// Returns the persistent volumes that a task uses. `facts` holds the requirements and settings derived from its task
+/// definition.
 ///
 /// A service keeps using a volume for as long as it mounts the volume's source, with or without the `berth.volume`
 /// label. Otherwise a rollback to a revision from before the label would start on an empty copy.
@@ -74,7 +75,7 @@ pub fn claims_of(view: &State, service: &Service) -> Vec<Claim> {
     definition.map(|definition| claims(view, Some(service), &definition.facts)).unwrap_or_default()
 }
 
-/// Returns the active services of a cluster that use persistent volumes, with their claims.
+/// Returns the active services of a cluster that use persistent volumes, each with the volumes that it uses.
 pub fn services<'a>(
     view: &'a State,
     cluster: &'a ClusterName,
@@ -106,10 +107,11 @@ pub fn mounts(view: &State, task: &Task, source: &Source) -> bool {
     definition.is_some_and(|definition| Claim::of(&definition.definition, "", source).is_some())
 }
 
-/// Returns the host on which `tasks` last mounted the claim's source, before the source became this persistent volume.
+/// Returns the host on which `tasks` last mounted the Docker volume or host path of `claim`, before it became a
+/// persistent volume.
 ///
-/// Compose projects may share a source name, so the task definition family with the longest common prefix with the
-/// volume's name is preferred.
+/// Several Compose projects may mount a source of the same name. So the preferred task definition family is the one
+/// whose name shares the longest prefix with the volume's name.
 pub fn earlier_host<'a>(
     view: &State,
     tasks: impl Iterator<Item = &'a Task>,

@@ -1,4 +1,5 @@
-//! Load balancer and certificate commands for the recorded logs, covering every stored field.
+//! Load balancer and certificate commands for the recorded Raft logs that compatibility tests replay. They cover every
+//! stored field.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

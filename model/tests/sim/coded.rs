@@ -1,4 +1,4 @@
-//! CodeDeploy commands for the recorded logs, covering every stored field.
+//! CodeDeploy commands for the recorded Raft logs that compatibility tests replay. They cover every stored field.
 
 use std::collections::BTreeMap;
 

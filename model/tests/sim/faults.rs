@@ -407,8 +407,8 @@ impl World {
                 continue;
             }
             let desired = 1 + self.dice.small(3);
-            // For a service with one task, other percentages could yield bounds that let a deployment neither start nor
-            // stop a task.
+            // Use only these percentages. With others, a deployment of a service with one task might be unable to
+            // either start or stop a task.
             let (minimum_healthy_percent, maximum_percent) =
                 *self.dice.pick(&[(0, 100), (50, 200), (100, 200)]);
             let bounds = DeploymentBounds { minimum_healthy_percent, maximum_percent };

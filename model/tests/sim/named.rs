@@ -1,4 +1,4 @@
-//! Cloud Map commands for the recorded logs, covering every stored field.
+//! Cloud Map commands for the recorded Raft logs that compatibility tests replay. They cover every stored field.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

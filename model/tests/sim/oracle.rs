@@ -13,8 +13,8 @@ use berth_model::state::{State, invariant};
 use crate::fixture;
 use crate::world::World;
 
-/// Asserts that the state is consistent and that no host is overcommitted. Checks only every two simulated seconds,
-/// because a violation persists, and skips a revision that was already checked.
+/// Asserts that the state is consistent and that no host is overcommitted. Checking every two simulated seconds is
+/// enough, because a violation persists. A revision that was already checked is skipped.
 pub(crate) fn check_state(world: &mut World) {
     if world.now.unix_ms() % 2000 != 0 || world.checked == Some(world.revision) {
         return;

@@ -1,5 +1,5 @@
-//! Queued tasks in the simulation: the requests that queue them, and the queue planner, which is woken like the real
-//! one.
+//! Queued tasks in the simulation: the requests that queue them, and the queue planner. The planner is woken as it is
+//! in a real controller.
 
 use berth_model::command::Command;
 use berth_model::core::time::Timestamp;
@@ -40,7 +40,7 @@ impl World {
         self.must(Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks }));
     }
 
-    /// Runs the queue planner if a state change or its previous plan scheduled a wake-up that is due.
+    /// Runs the queue planner if it is due. A state change or the planner's previous plan sets the due time.
     pub(crate) fn plan_queue(&mut self) {
         for _ in 0..3 {
             if self.queue_at.is_none_or(|at| at > self.now) {

@@ -1,4 +1,5 @@
-//! Application Auto Scaling and CloudWatch alarm commands for the recorded logs, covering every stored field.
+//! Application Auto Scaling and CloudWatch alarm commands for the recorded Raft logs that compatibility tests replay.
+//! They cover every stored field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -35,7 +35,7 @@ pub(crate) struct World {
     pub(crate) dice: Dice,
     pub(crate) state: Installation,
     pub(crate) revision: u64,
-    /// The last revision that the oracle checked.
+    /// The last state revision whose invariants the simulation checked.
     pub(crate) checked: Option<u64>,
     pub(crate) now: Timestamp,
     pub(crate) policy: Policy,
@@ -46,7 +46,7 @@ pub(crate) struct World {
     pub(crate) deaf_until: Timestamp,
     /// When each service's planner is next due to run.
     wakes: BTreeMap<ServiceKey, Timestamp>,
-    /// For each service, the number of consecutive planning rounds that produced commands.
+    /// For each service, the number of consecutive planner runs that produced commands.
     busy: BTreeMap<ServiceKey, u32>,
     silent_since: BTreeMap<InstanceId, Timestamp>,
     reap_at: Timestamp,
@@ -70,8 +70,8 @@ impl World {
         let policy = Policy {
             healthy_after: Duration::from_secs(1 + dice.below(5)),
             instance_lost_after: Duration::from_secs(5 + dice.below(10)),
-            // Reaping a resource wakes its service, which can mask a missing wake-up. With the longer retention nothing
-            // is reaped during the run.
+            // Deleting an expired resource wakes its service's planner, which can mask a missing wake-up. With the
+            // longer of the two retention periods, nothing is deleted during the run.
             retention: Duration::from_secs(*dice.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
             rebalance_after: Duration::from_secs(1 + dice.below(6)),

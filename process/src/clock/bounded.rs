@@ -18,12 +18,12 @@ use super::{Clock, Source, millis};
 /// operation.
 pub const STEP_MS: i64 = 5_000;
 
-/// Forward jumps longer than this are ignored by the expiry time, which drives deletion by age. Shorter jumps barely
-/// affect retention periods of days.
+/// Forward clock jumps longer than this are ignored by the expiry time, the clock used to delete data by age. Shorter
+/// jumps barely affect retention periods of days.
 const LONG_JUMP_MS: i64 = 3_600_000;
 
-/// How long the expiry time ignores a long forward jump. An operator has this long to notice the wrong clock; meanwhile
-/// expired data accumulates.
+/// How long the clock for deleting data by age (the expiry time) ignores a long forward jump. An operator has this long
+/// to notice the wrong clock; meanwhile expired data accumulates.
 pub const EXPIRY_HOLD: Duration = Duration::from_secs(6 * 3_600);
 
 /// A process's wall clock that ignores sudden jumps of the host's clock. Cheap to clone; clones share their state.
@@ -36,11 +36,12 @@ pub struct Bounded(Arc<Shared>);
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
     pub unix_ms: i64,
-    /// How much longer the expiry time ignores a clock jump, or 0 if it is not ignoring one.
+    /// How much longer the clock for deleting data by age ignores a clock jump, or 0 if it is not ignoring one.
     pub hold_ms: u64,
 }
 
-/// Selects whether a [`Clock`] returns the bounded time or the expiry time.
+/// Selects which time a [`Clock`] returns: the ordinary jump-protected time, or the expiry time used to delete data by
+/// age.
 #[derive(Clone, Copy)]
 pub(super) enum Reading {
     Now,
@@ -57,7 +58,8 @@ struct Shared {
 struct State {
     /// The last accepted reading of the host's clock.
     accepted: Anchor,
-    /// The time before a long forward jump, and the instant until which the expiry time continues from it.
+    /// The wall-clock time before a long forward jump, and the instant when the hold ends. Until then, the clock for
+    /// deleting data by age continues from that earlier time.
     hold: Option<(Anchor, Instant)>,
 }
 
@@ -71,7 +73,7 @@ struct Anchor {
 // === impl Bounded ===
 
 impl Bounded {
-    /// Creates a bounded clock that starts at the current time of `host`.
+    /// Creates a jump-protected clock that starts at the current time of `host`.
     pub fn new(host: Clock) -> Self {
         let state = Mutex::new(State { accepted: Anchor::now(host.unix_ms()), hold: None });
         Self(Arc::new(Shared { host, state }))
@@ -116,9 +118,9 @@ impl Bounded {
         state.expiry(time)
     }
 
-    /// Resumes from the expiry time stored by an earlier run. A long downtime is indistinguishable from a forward jump,
-    /// so it starts a hold on the expiry time. A hold in progress is not extended: otherwise a host that is switched
-    /// off every night would never delete anything.
+    /// Resumes from the expiry time (the clock for deleting data by age) that an earlier run stored. A long downtime is
+    /// indistinguishable from a forward jump, so the expiry time is then held back. A hold in progress is not extended:
+    /// otherwise a host that is switched off every night would never delete anything.
     pub fn resume(&self, stored: Expiry) {
         let mut state = self.0.state.lock();
         let is_long = self.read(&mut state).0.saturating_sub(stored.unix_ms) > LONG_JUMP_MS;
@@ -134,7 +136,7 @@ impl Bounded {
         }
     }
 
-    /// Returns the bounded time and the host's time, in Unix milliseconds.
+    /// Returns the jump-protected time and the host's time, in Unix milliseconds.
     fn read(&self, state: &mut State) -> (i64, i64) {
         let host = Anchor::now(self.0.host.unix_ms());
         let expected = state.accepted.continued(host.at);
@@ -153,7 +155,7 @@ impl State {
             unix_ms: from.continued(now),
             hold_ms: millis(until - now).unsigned_abs(),
         });
-        // Stop holding the expiry time back once the clock has been corrected.
+        // Once the host's clock has been corrected, stop holding back the clock for deleting data by age.
         let held = held.filter(|held| time.saturating_sub(held.unix_ms) > LONG_JUMP_MS);
         held.unwrap_or(Expiry { unix_ms: time, hold_ms: 0 })
     }

@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::{Clock, millis};
 
-/// The lag of the host's clock above which a warning is logged, at most once per `TELL_EVERY`.
+/// A warning is logged if the host's clock is behind by more than this, at most once per `TELL_EVERY`.
 const WORTH_TELLING_MS: i64 = 5_000;
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
@@ -25,12 +25,13 @@ pub struct Steady {
     ahead: Arc<Mutex<Option<Ahead>>>,
 }
 
-/// The written timestamp from which time continues while the host's clock is behind it.
+/// A timestamp from the shared state that is ahead of the host's clock. Time continues from it until the host's clock
+/// catches up.
 #[derive(Clone, Copy, Debug)]
 struct Ahead {
     unix_ms: i64,
     since: Instant,
-    /// The newest written timestamp seen so far, used to detect a reset.
+    /// The newest timestamp seen in the shared state so far, used to detect that the time was reset.
     newest: i64,
     told: Option<Instant>,
 }

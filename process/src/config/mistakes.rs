@@ -1,7 +1,7 @@
 //! Finds all errors in a TOML document, although serde stops at the first.
 //!
 //! Each serde error has a span in the text. The value at that span is removed, so that its default applies, and the
-//! rest is deserialised again until no error remains. Each round removes at least one value, so the loop terminates. A
+//! rest is deserialised again until no error remains. Each pass removes at least one value, so the loop terminates. A
 //! missing top-level field without a default cannot be removed: the search then ends with the errors found so far.
 
 use std::ops::Range;
@@ -39,8 +39,8 @@ pub(super) fn load<T: DeserializeOwned + Default>(text: &str) -> Result<(T, Vec<
     }
 }
 
-/// Returns whether `error` reports a required field as missing only because the error search removed it. The user
-/// should not see that error.
+/// Returns whether `error` is about a required field that is missing only because this module removed its invalid
+/// value. The user should not see such an error.
 fn is_our_doing(error: &toml::de::Error, removed: &[String]) -> bool {
     removed.iter().any(|key| error.message() == format!("missing field `{key}`"))
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The file format version. Raised when an older reader could misinterpret a file.
+/// The file format version. Raised when an older Berth release could misinterpret a file.
 const VERSION: u32 = 1;
 
 const OWNER_ONLY: u32 = 0o600;
@@ -114,7 +114,7 @@ pub(super) fn exists(path: &Path) -> Result<bool, Error> {
 
 fn write_synced(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path)?;
-    // A temporary file left by a crash may have other permissions, which `mode` does not change.
+    // A temporary file left by a crash may have the wrong permissions, and `mode` does not apply to an existing file.
     file.set_permissions(fs::Permissions::from_mode(OWNER_ONLY))?;
     file.write_all(text)?;
     file.sync_all()

@@ -37,7 +37,7 @@ pub enum Role {
 /// The RFC 4648 base32 alphabet, which AWS also uses. It omits 0, 1, 8 and 9, which can be mistaken for letters.
 const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// The number of random characters in a key id. At 5 bits each, 17 make collisions negligible.
+/// The number of random characters in a key id. At 5 bits each, 17 characters make collisions negligible.
 const ID_LETTERS: usize = 17;
 
 /// The length of a secret: 30 bytes, or 240 bits, which encode as 40 base64 characters.

@@ -35,14 +35,16 @@ pub struct History {
     /// The number of key rotations so far.
     #[serde(skip_serializing_if = "is_zero")]
     pub generation: u32,
-    /// The shared proxy key. Stored from the first rotation on; before that it is derived from the sealing key.
+    /// The shared proxy key, which is stored from the first key rotation on. Before that, it is derived from the key
+    /// that encrypts secrets (the sealing key).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_key: Option<AccessKey>,
-    /// The key for sticky session cookies. It survives rotations of the sealing key, so that clients stay on their
-    /// targets.
+    /// The key for sticky session cookies. It is unchanged when the key that encrypts secrets is rotated, so that
+    /// clients stay on their targets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cookie_key: Option<Vec<u8>>,
-    /// Earlier sealing keys. They are used to decrypt values in older backups, but never session tokens.
+    /// Earlier encryption (sealing) keys. They are used to decrypt values in backups from before a rotation, but never
+    /// to decrypt session tokens.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retired_sealing_keys: Vec<String>,
     /// The ids of replaced access keys. These keys are rejected even if a restored backup contains them.
@@ -116,8 +118,8 @@ impl ClusterIdentity {
         self.next.as_ref().map(|next| &next.identity)
     }
 
-    /// Returns the identity whose keys are used for signing and encryption while the replicated state is at
-    /// `generation`.
+    /// Returns the identity whose keys are used for signing and encryption while the replicated state selects the key
+    /// generation `generation`.
     pub fn active(&self, generation: u32) -> &Self {
         self.prepared().filter(|next| next.history.generation <= generation).unwrap_or(self)
     }
@@ -142,8 +144,8 @@ impl ClusterIdentity {
         certificates.concat()
     }
 
-    /// Returns the CA certificates that hosts should trust at `generation`, and a version that increases with each step
-    /// of a rotation.
+    /// Returns the CA certificates that hosts should trust at the key generation `generation`, and a version that
+    /// increases with each step of a key rotation.
     pub fn published_ca(&self, generation: u32) -> (String, u64) {
         let version = u64::from(self.history.generation) * 2;
         match self.prepared().is_some_and(|next| next.history.generation <= generation) {

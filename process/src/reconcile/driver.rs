@@ -1,4 +1,4 @@
-//! The reconcile loop: starts the rounds that are due, and waits for the next event.
+//! The reconcile loop: starts the reconcile runs that are due, and waits for the next event.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,8 +21,8 @@ use super::status::{RESTLESS_LISTED, Rest, Restless};
 use super::{BACKOFF, Failure, Key, LONGEST_DELAY, Outcome, RESTLESS_PAUSE, Round, Row, Status, round};
 use crate::shutdown::panic_text;
 
-/// The state shared by the driver and its handles. The queue is a set of keys, so wake-ups need no channel that could
-/// fill up.
+/// The state shared by the reconcile driver and its handles. The queue is a set of resource keys, so wake-ups need no
+/// channel that could fill up.
 #[derive(Debug)]
 pub(super) struct Shared<K> {
     queue: Mutex<Queue<K>>,
@@ -30,7 +30,7 @@ pub(super) struct Shared<K> {
     woken: Notify,
 }
 
-/// The event loop that owns and runs all rounds of one reconciler.
+/// The event loop that owns and drives all runs of one reconciler.
 pub(super) struct Driver<K: Key> {
     row: Row<K>,
     shared: Arc<Shared<K>>,
@@ -38,18 +38,18 @@ pub(super) struct Driver<K: Key> {
     restless: Restless<K>,
     quarantined: Failures<K>,
     failing: Failures<K>,
-    /// The keys that ignore wake-ups, and until when. Each of them is also in the queue.
+    /// The resources whose wake-ups are being ignored, and until when. Each of them is also in the queue.
     held: BTreeMap<K, Instant>,
-    /// The earliest time at which a `wake_all` may list the keys again.
+    /// The earliest time at which a `wake_all` may list the resources again.
     next_listing: Instant,
-    /// Whether the last attempt to list the keys panicked.
+    /// Whether the last attempt to list the reconciler's resources panicked.
     cannot_list: bool,
     status: watch::Sender<Status>,
 }
 
 struct Ended<K> {
     key: K,
-    /// The round's outcome, or a description of its panic or hang.
+    /// The outcome of a reconcile run, or a description of its panic or hang.
     outcome: Result<Outcome, String>,
     duration: Duration,
 }
@@ -68,7 +68,7 @@ impl<K: Key> Shared<K> {
         }
     }
 
-    /// Returns the numbers of queued keys and of keys with a running round.
+    /// Returns the number of queued resources and the number of resources being reconciled.
     pub(super) fn lengths(&self) -> (usize, usize) {
         let queue = self.queue.lock();
         (queue.waiting(), queue.in_flight())
@@ -111,10 +111,10 @@ impl<K: Key> Driver<K> {
                 biased;
                 // Cancel-safe: the token stays cancelled.
                 () = token.cancelled() => return,
-                // Cancel-safe: a due tick stays pending. This branch precedes the rounds, because ticks are rare and
-                // finished rounds could starve them.
+                // Cancel-safe: a due tick stays pending. This branch comes before the one for finished reconcile runs,
+                // which could otherwise starve the rare ticks.
                 _ = resync.tick() => self.wake_keys(),
-                // Cancel-safe: a round stays in `in_flight` until `next` returns it.
+                // Cancel-safe: a reconcile run stays in `in_flight` until `next` returns it.
                 Some(ended) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(ended),
                 // Cancel-safe: `Notify` retains an unused permit, and every iteration of the loop reads the queue.
                 () = self.shared.woken.notified() => {}
@@ -124,8 +124,8 @@ impl<K: Key> Driver<K> {
         }
     }
 
-    /// Lists and wakes all keys if a `wake_all` is pending. If the listing is rate-limited, returns the time at which
-    /// it can run.
+    /// Lists and wakes all resources if a `wake_all` is pending. If the listing is rate-limited, returns the time at
+    /// which it can run.
     fn list_if_due(&mut self) -> Option<Instant> {
         if !self.shared.all.load(Ordering::SeqCst) {
             return None;
@@ -139,7 +139,7 @@ impl<K: Key> Driver<K> {
         None
     }
 
-    /// Creates the resync timer. Its first tick is immediate, so every key is reconciled at startup.
+    /// Creates the resync timer. Its first tick is immediate, so every resource is reconciled at startup.
     fn resync(&self) -> Interval {
         let mut resync = interval(self.row.resync.max(Duration::from_millis(1)));
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -164,8 +164,8 @@ impl<K: Key> Driver<K> {
         }
     }
 
-    /// Returns when the next key is due. Returns `None` at the concurrency limit, because no round can start until one
-    /// ends.
+    /// Returns when the next resource is due. Returns `None` at the concurrency limit, because no reconcile run can
+    /// start until one ends.
     fn next_due(&self) -> Option<Instant> {
         (self.in_flight.len() < self.row.concurrency).then(|| self.shared.queue.lock().next_due()).flatten()
     }
@@ -181,7 +181,7 @@ impl<K: Key> Driver<K> {
                 continue;
             }
             self.held.remove(&key);
-            // Start a new trace, because no request caused this round.
+            // Start a new trace, because no request caused this reconcile run.
             let span = info_span!(parent: None, "reconcile", reconciler = self.row.name, %key);
             let acting = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.row.act)(key.clone()))));
             let timeout = self.row.timeout;
@@ -225,8 +225,8 @@ impl<K: Key> Driver<K> {
         });
     }
 
-    /// Updates the key's failure and quarantine state. For a failed round, sets the retry delay in the returned
-    /// outcome.
+    /// Records whether the resource is failing, or is quarantined after a panic or hang. For a failed reconcile run,
+    /// sets the retry delay in the returned outcome.
     fn contain(&mut self, key: &K, result: Result<Outcome, String>) -> Outcome {
         let reconciler = self.row.name;
         let outcome = match result {
@@ -264,7 +264,7 @@ impl<K: Key> Driver<K> {
         outcome
     }
 
-    /// Ends the quarantine of a key. Returns whether the key was quarantined.
+    /// Ends the quarantine that a panic or hang imposed on a resource. Returns whether the resource was quarantined.
     fn release(&mut self, key: &K) -> bool {
         let was_quarantined = self.quarantined.remove(key);
         if was_quarantined {
@@ -296,7 +296,7 @@ impl<K: Key> Driver<K> {
     }
 }
 
-/// Returns the delay until the key's next round, or `None` if the outcome requires no further round.
+/// Returns the delay until the resource's next reconcile run, or `None` if the outcome requires no further run.
 fn next_wake(outcome: &Outcome, rest: Rest) -> Option<Duration> {
     if outcome.quiescent || outcome.next_wake.is_some() {
         return outcome.next_wake;

@@ -1,4 +1,4 @@
-//! Tracks the keys whose last round failed, with the error and the backoff of each.
+//! Tracks the resources whose last reconcile run failed, with the error and the backoff of each.
 //!
 //! A failure does not end the process, because the next leader would act on the same state and fail too.
 
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use super::Key;
 
-/// Limits on the failing keys that a status lists, and on the length of each message, because an error can quote its
-/// input.
+/// Limits on how many failing resources a status lists, and on the length of each error message. The length is limited
+/// because an error can quote its input.
 const LISTED: usize = 20;
 const MESSAGE_LENGTH: usize = 500;
 
-/// The failing keys of one reconciler.
+/// The resources that one reconciler is failing to reconcile.
 #[derive(Debug)]
 pub(super) struct Failures<K> {
     keys: BTreeMap<K, Entry>,
@@ -46,7 +46,7 @@ impl<K: Key> Failures<K> {
         delay
     }
 
-    /// Returns whether the key was failing.
+    /// Forgets the failures of the resource `key`. Returns whether it was failing.
     pub(super) fn remove(&mut self, key: &K) -> bool {
         self.keys.remove(key).is_some()
     }
@@ -55,7 +55,8 @@ impl<K: Key> Failures<K> {
         self.keys.contains_key(key)
     }
 
-    /// Returns the first `LISTED` failing keys with their error messages, and the total number of failing keys.
+    /// Returns the first `LISTED` failing resources with their error messages, and the total number of failing
+    /// resources.
     pub(super) fn report(&self) -> (BTreeMap<String, String>, usize) {
         let listed = self.keys.iter().take(LISTED);
         (listed.map(|(key, entry)| (key.to_string(), entry.message.clone())).collect(), self.keys.len())

@@ -1,23 +1,24 @@
-//! The queue that tracks when each key is due. It reads no clock: callers pass in the time.
+//! The queue that tracks when each resource is due to be reconciled. It reads no clock: callers pass in the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-/// The waiting keys ordered by due time, each at most once, and the keys whose round is running.
+/// The resources that wait for a reconcile run, and those whose run is in progress. A waiting resource appears only
+/// once, ordered by its due time.
 #[derive(Debug)]
 pub(super) struct Queue<K> {
-    /// When each waiting key is due; `order` holds the same pairs, sorted by time.
+    /// When each waiting resource is due; `order` holds the same pairs, sorted by time.
     due: BTreeMap<K, Instant>,
     order: BTreeSet<(Instant, K)>,
-    /// The keys whose round is running, each with the earliest wake-up time requested during that round.
+    /// The resources being reconciled, each with the earliest wake-up time requested during its current run.
     in_flight: BTreeMap<K, Option<Instant>>,
 }
 
 // === impl Queue ===
 
 impl<K: Ord + Clone> Queue<K> {
-    /// Schedules `key` for `at`, unless it is already due earlier.
+    /// Schedules a reconcile run for the resource `key` at time `at`, unless one is already due earlier.
     pub(super) fn wake(&mut self, key: K, at: Instant) {
         if let Some(again) = self.in_flight.get_mut(&key) {
             *again = Some(again.map_or(at, |earlier| earlier.min(at)));
@@ -33,7 +34,7 @@ impl<K: Ord + Clone> Queue<K> {
         self.order.insert((at, key));
     }
 
-    /// Takes the most overdue key and marks it as in flight. Returns `None` if no key is due.
+    /// Takes the most overdue resource and marks it as being reconciled. Returns `None` if no resource is due.
     pub(super) fn start(&mut self, now: Instant) -> Option<K> {
         if self.next_due()? > now {
             return None;
@@ -44,7 +45,8 @@ impl<K: Ord + Clone> Queue<K> {
         Some(key)
     }
 
-    /// Ends the round of `key` and schedules the key for `next`, or earlier if it was woken during the round.
+    /// Ends the reconcile run of the resource `key`. Schedules its next run for `next`, or earlier if the resource was
+    /// woken during the run.
     pub(super) fn finish(&mut self, key: K, next: Option<Instant>) {
         let again = self.in_flight.remove(&key).flatten();
         for at in [next, again].into_iter().flatten() {
@@ -52,17 +54,17 @@ impl<K: Ord + Clone> Queue<K> {
         }
     }
 
-    /// When the next key is due.
+    /// When the next resource is due to be reconciled.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// Returns the number of keys that are waiting for their due time or for a free slot.
+    /// Returns the number of resources that are waiting, either for their due time or because of the concurrency limit.
     pub(super) fn waiting(&self) -> usize {
         self.due.len()
     }
 
-    /// Returns the number of keys whose round is running.
+    /// Returns the number of resources being reconciled.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }

@@ -1,4 +1,4 @@
-//! Runs one reconciliation round in a separate task, and turns a panic or a hang into an error.
+//! Performs one reconcile run in a separate task, and turns a panic or a hang into an error.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ tokio::task_local! {
     static ACTIVITY: Arc<Mutex<Activity>>;
 }
 
-/// The record of a round's progress, from which its timeout is measured.
+/// The record of a reconcile run's progress, from which its timeout is measured.
 #[derive(Clone, Copy)]
 struct Activity {
     progress_at: Instant,
@@ -28,23 +28,23 @@ struct Activity {
 /// A guard that decrements `Activity::waits` when it is dropped.
 struct Wait;
 
-/// Restarts the timeout of the calling round. Outside a round it does nothing.
+/// Restarts the timeout of the calling reconcile run. Does nothing outside a reconcile run.
 pub fn progress() {
     note(|_| {});
 }
 
-/// Awaits `future` with the round's timeout suspended. Use it for waits that are bounded by other means, such as
-/// acquiring a semaphore.
+/// Awaits `future` with the reconcile run's timeout suspended. Use it for waits that are bounded by other means, such
+/// as acquiring a semaphore.
 pub async fn without_timeout<T>(future: impl Future<Output = T>) -> T {
     note(|activity| activity.waits += 1);
     let _wait = Wait;
     future.await
 }
 
-/// Runs a round to its end. The error describes a panic or a hang. Dropping the future cancels the round.
+/// Drives one reconcile run to its end. The error describes a panic or a hang. Dropping the future cancels the run.
 pub(super) async fn run(round: BoxFuture<'static, Outcome>, timeout: Duration) -> Result<Outcome, String> {
     let activity = Arc::new(Mutex::new(Activity { progress_at: Instant::now(), waits: 0 }));
-    // Use a separate task, so that a round that blocks its thread does not block other keys.
+    // Use a separate task, so that a reconcile run that blocks its thread does not hold up other resources.
     let mut task = JoinSet::new();
     task.spawn(ACTIVITY.scope(Arc::clone(&activity), AssertUnwindSafe(round).catch_unwind()));
     loop {

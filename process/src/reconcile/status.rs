@@ -1,4 +1,4 @@
-//! The status that a reconciler reports, and the tracking of keys that do not converge.
+//! The status that a reconciler reports, and the tracking of resources that do not converge.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,78 +12,78 @@ use super::{Key, Outcome};
 pub struct Status {
     /// The reconciler's name.
     pub name: &'static str,
-    /// The number of completed rounds.
+    /// The number of completed reconcile runs.
     pub rounds: u64,
-    /// The total number of commands that rounds have issued.
+    /// The total number of commands that reconcile runs have issued.
     pub commands: u64,
-    /// The number of keys that are waiting for their due time or for a free slot.
+    /// The number of resources that are waiting, either for their due time or because of the concurrency limit.
     pub queue_length: usize,
-    /// The number of keys whose round is running.
+    /// The number of resources being reconciled.
     pub in_flight: usize,
-    /// The time from the end of the last round until the next key is due.
+    /// The time from the end of the last reconcile run until the next resource is due.
     pub next_wake: Option<Duration>,
-    /// The most recently completed round.
+    /// The most recently completed reconcile run.
     pub last: Option<Round>,
-    /// The first 20 keys that are not converging, that is, that had too many consecutive non-quiescent rounds.
+    /// The first 20 resources that are not converging: too many consecutive reconcile runs have left work unfinished.
     pub restless: Vec<String>,
-    /// The total number of keys that are not converging.
+    /// The total number of resources that are not converging.
     pub restless_count: usize,
-    /// The keys whose last round panicked or hung, with a description; the first 20 of them.
+    /// The first 20 resources whose last reconcile run panicked or hung, each with a description.
     pub quarantined: BTreeMap<String, String>,
-    /// The total number of quarantined keys.
+    /// The total number of quarantined resources: those whose last reconcile run panicked or hung.
     pub quarantined_count: usize,
-    /// The keys whose last round returned an error, with the error; the first 20 of them.
+    /// The first 20 resources whose last reconcile run returned an error, each with the error.
     pub failing: BTreeMap<String, String>,
-    /// The total number of failing keys.
+    /// The total number of resources whose last reconcile run returned an error.
     pub failing_count: usize,
-    /// The most recent error, panic or hang, even if its key has recovered.
+    /// The most recent error, panic or hang, even if the affected resource has recovered.
     pub last_failure: Option<Failure>,
 }
 
-/// A round that failed.
+/// A reconcile run that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The key of the failed round. Empty if listing the keys failed.
+    /// The key of the resource whose reconcile run failed. Empty if listing the resources failed.
     pub key: String,
     pub message: String,
-    /// When the failed round ended.
+    /// When the failed reconcile run ended.
     pub at: Instant,
 }
 
-/// A summary of one completed reconciliation round.
+/// A summary of one completed reconcile run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
     pub key: String,
-    /// A human-readable explanation of what the round did.
+    /// A human-readable explanation of what the reconcile run did.
     pub reason: String,
-    /// Whether the key needed no further work.
+    /// Whether the resource needed no further work.
     pub quiescent: bool,
     pub duration: Duration,
-    /// When the round ended.
+    /// When the reconcile run ended.
     pub ended: Instant,
 }
 
-/// The maximum number of non-converging keys in a status. It is enough to show a pattern, and small because every
-/// reader copies the status.
+/// The maximum number of non-converging resources that a status lists. It is enough to show a pattern, and small
+/// because every reader copies the status.
 pub(super) const RESTLESS_LISTED: usize = 20;
 
-/// Counts the consecutive non-quiescent rounds of each key. Keys with a count of zero are not stored.
+/// Counts, for each resource, the consecutive reconcile runs that left work unfinished. Counts of zero are not stored.
 #[derive(Debug)]
 pub(super) struct Restless<K> {
     after: u32,
     rounds: BTreeMap<K, u32>,
 }
 
-/// How a round changed the convergence state of its key.
+/// How a reconcile run changed the convergence state of its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rest {
-    /// Nothing to report: the key is quiescent, or has had too few non-quiescent rounds to be rate-limited.
+    /// Nothing to report: the resource has converged, or has not yet had enough reconcile runs to be rate-limited.
     Ordinary,
-    /// With this round, the key reached the limit of consecutive non-quiescent rounds.
+    /// With this reconcile run, the resource reached the limit of consecutive runs that leave work unfinished.
     Lost,
-    /// The key was already over the limit, and has still not converged.
+    /// The resource was already rate-limited, and has still not converged.
     Restless,
-    /// The key was rate-limited and has now converged.
+    /// The resource was rate-limited and has now converged.
     Found,
 }
 
@@ -108,7 +108,7 @@ impl<K: Key> Restless<K> {
         }
     }
 
-    /// Returns the keys that have reached the limit of consecutive non-quiescent rounds.
+    /// Returns the resources that have reached the limit of consecutive reconcile runs that leave work unfinished.
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
         self.rounds.iter().filter(|(_, rounds)| **rounds >= self.after).map(|(key, _)| key)
     }

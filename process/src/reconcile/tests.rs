@@ -10,7 +10,7 @@ use crate::telemetry::test::capture;
 const RESYNC: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A log of rounds: the start time of each, in milliseconds since `origin`, and its key.
+/// A log of reconcile runs: the start time of each, in milliseconds since `origin`, and its resource key.
 #[derive(Clone)]
 struct Diary {
     origin: Instant,
@@ -27,12 +27,12 @@ impl Diary {
         self.rounds.lock().push((at_ms, key));
     }
 
-    /// Returns and clears the rounds recorded since the last call.
+    /// Returns and clears the reconcile runs recorded since the last call.
     fn take(&self) -> Vec<(u64, &'static str)> {
         std::mem::take(&mut self.rounds.lock())
     }
 
-    /// Returns a reconciler that lists no keys, and whose rounds last for `takes` and are recorded in this log.
+    /// Returns a reconciler that lists no resources. Each of its runs lasts for `takes` and is recorded in this log.
     fn row(
         &self,
         takes: Duration,

@@ -90,7 +90,7 @@ impl Signer {
         Self { region, ..self }
     }
 
-    /// Sets the signer's clock. The result still shares its key with the signer's clones.
+    /// Sets the signer's clock. The returned signer still shares its key with the original signer's clones.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
@@ -171,8 +171,8 @@ impl fmt::Debug for Signer {
 // === impl Signed ===
 
 impl Signed {
-    /// Returns whether the token can be reused. A token signed after `now_unix_ms` cannot: the clock was set back, and
-    /// the server might reject the token as not yet valid.
+    /// Returns whether the cached token can be reused. A token signed after `now_unix_ms` is not reused: the clock was
+    /// set back, and the server might reject the token as not yet valid.
     fn is_fresh(&self, now_unix_ms: i64) -> bool {
         let half_ms = i64::try_from(LIFE.as_millis() / 2).unwrap_or(i64::MAX);
         (0..half_ms).contains(&now_unix_ms.saturating_sub(self.signed_unix_ms))

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::balancing::target::Target;
 
-/// Client addresses are hashed into this many slots, and each slot belongs to one target.
+/// Client addresses are hashed into this many buckets (slots), and each bucket is assigned to one target.
 const SLOTS: u64 = 16_384;
 
 /// All targets of a target group.
@@ -33,11 +33,11 @@ pub(super) struct Candidates {
     pub(super) near: Vec<Arc<Target>>,
     /// The healthy targets that have finished slow start. Empty if slow start is disabled.
     pub(super) warm: Vec<Arc<Target>>,
-    /// The group's count of health changes when the lists were built.
+    /// The group's count of health changes at the time when the candidate lists were built.
     version: u64,
     expires: Option<Instant>,
-    /// For each hash slot, its target's index in `healthy` plus one. 0 until a client that hashes to the slot has
-    /// connected.
+    /// For each hash bucket of client addresses, its target's index in `healthy` plus one. 0 until a client that hashes
+    /// to the bucket has connected.
     slots: OnceLock<Box<[AtomicU32]>>,
 }
 
@@ -86,9 +86,9 @@ impl Candidates {
         self.version == version && self.expires.is_none_or(|at| Instant::now() < at)
     }
 
-    /// Returns the target for a client address, by rendezvous hashing of the address's slot. All proxies choose the
-    /// same target, and the choice changes only when that target is removed or a new target wins the slot. Only a retry
-    /// and a slot's first client scan all targets.
+    /// Returns the target for a client address. The address is hashed into a bucket, and rendezvous hashing assigns the
+    /// bucket to a target. All proxies choose the same target, and the choice changes only when that target is removed
+    /// or a new target wins the bucket. All targets are scanned only for a retry, and for a bucket's first client.
     pub(super) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
         let slot = mix(number(client)) % SLOTS;
         let winner = || {

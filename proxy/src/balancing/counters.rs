@@ -81,7 +81,7 @@ impl Tally {
             && self.answers.iter().map(count).eq(report.answers.iter().copied())
     }
 
-    /// Counts a target's response, whose headers arrived `after` the request was sent.
+    /// Counts a target's response. `after` is the time from sending the request until the response headers arrived.
     pub(crate) fn answered(&self, status: u16, after: Duration) {
         if let Some(answers) = usize::from(status / 100).checked_sub(1).and_then(|at| self.answers.get(at)) {
             answers.fetch_add(1, Ordering::Relaxed);

@@ -26,8 +26,8 @@ pub(crate) struct Group {
     pub(crate) tells_client: bool,
     algorithm: Algorithm,
     slow_start: Duration,
-    /// The minimum count and the minimum percentage of healthy targets. Below either, all targets receive requests
-    /// (fail open).
+    /// The minimum count and the minimum percentage of healthy targets. If the group falls below either, all its
+    /// targets receive requests (fail open).
     least: (usize, usize),
     turn: AtomicUsize,
     /// The group's request and response counters.
@@ -39,17 +39,19 @@ pub(crate) struct Group {
     told: Mutex<Arc<wire::TargetGroup>>,
 }
 
-/// A target in the proxy's zone is preferred until it has this many more requests in flight than a target in any zone.
+/// The limit of zone preference. A target in the proxy's own zone is preferred until it has this many more requests in
+/// flight than a target chosen from all zones.
 const FULL: usize = 16;
 
-/// Least-outstanding-requests compares all targets in groups up to this size. In larger groups it compares two ("the
-/// power of two choices").
+/// The largest group in which the least-outstanding-requests algorithm compares all targets. In larger groups it
+/// compares only two ("the power of two choices").
 const COMPARED: usize = 8;
 
 // === impl Group ===
 
 impl Group {
-    /// Creates a group without targets. It inherits the round-robin position and the counters of `before`.
+    /// Creates a group without targets. It inherits the round-robin position and the counters of `before`, the group's
+    /// previous version.
     pub(crate) fn new(
         told: &wire::TargetGroup,
         cookie: String,

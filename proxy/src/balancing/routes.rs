@@ -45,7 +45,8 @@ pub(crate) struct Routes {
 /// versions.
 #[derive(Debug)]
 pub(crate) struct Parts<'a> {
-    /// The table-wide settings. The listeners, groups and certificates in this message are ignored.
+    /// The settings that apply to the whole routing table. The listeners, groups and certificates in this message are
+    /// ignored.
     pub(crate) settings: &'a wire::Table,
     pub(crate) listeners: Vec<Arc<wire::Listener>>,
     pub(crate) groups: Vec<Arc<wire::TargetGroup>>,
@@ -126,7 +127,8 @@ impl<'a> Parts<'a> {
 // === impl Routes ===
 
 impl Routes {
-    /// Builds the routes from a table and its target groups, reusing unchanged parts of `before`.
+    /// Builds the routes from a routing table and its target groups, reusing unchanged parts of the previous routes,
+    /// `before`.
     pub(crate) fn new(parts: &Parts<'_>, groups: BTreeMap<String, Arc<Group>>, before: &Self) -> Self {
         let table = parts.settings;
         let (zone, cookie_key) = (table.zone.clone(), table.cookie_key.clone());
@@ -229,7 +231,7 @@ impl Routes {
         let old = previous.map(|previous| &previous.origin);
         let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut origin, old)).collect();
         if rules.is_empty() {
-            // Older controllers send only weighted target groups, without rules.
+            // Controllers of older Berth versions send only weighted target groups, without listener rules.
             let forward = Forward { shares: self.shares(&told.shares, &mut origin), sticky_s: 0 };
             let action = Action::Forward(forward);
             rules.push(Rule { matcher: Arc::default(), action, priority: 0, guard: None });

@@ -1,5 +1,5 @@
-//! Change notifications from a target to its group, which rebuilds its candidate lists, and to the controller session,
-//! which reports the change.
+//! Notifications that a target has changed. They go to the target's group, which rebuilds its lists of eligible
+//! targets, and to the controller session, which reports the change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ impl Signal {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Marks the group's candidate lists as stale, because a target became eligible or ineligible for requests.
+    /// Marks the group's lists of eligible targets as stale, because a target became eligible or ineligible for
+    /// requests.
     pub(crate) fn invalidate(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }

@@ -54,8 +54,8 @@ pub(crate) enum Way {
 
 #[derive(Debug)]
 struct State {
-    /// The result of this proxy's health checks. Once there is a result, this proxy uses it instead of the controllers'
-    /// verdict.
+    /// The result of this proxy's own health checks. Once there is a result, it takes precedence over the health that
+    /// the controllers report for the target.
     health: TargetHealth,
     detail: String,
     /// Whether a majority of the proxies that check the target find it healthy.
@@ -127,7 +127,8 @@ impl Target {
     /// Records whether the target accepted a new connection.
     pub(crate) fn note_connection(&self, is_accepted: bool) {
         match &self.judge {
-            // This target is judged by its responses, so an accepted connection must not reset its failure count.
+            // Outlier detection for this target is based on its responses, so an accepted connection must not reset its
+            // failure count.
             Some(_) if is_accepted => {}
             Some(judge) => judge.note(false),
             None => self.outlier.note(is_accepted),
@@ -151,8 +152,8 @@ impl Target {
         self.settle(&mut state);
     }
 
-    /// Records whether this proxy runs the target's health checks. If the caller has to start them, returns the token
-    /// that cancels them.
+    /// Records whether this proxy runs the target's health checks. If the caller now has to start the checks, returns
+    /// the token that cancels them.
     pub(crate) fn set_checked(&self, is_checked: bool) -> Option<CancellationToken> {
         let mut state = self.state.write();
         if self.judge.is_some() || (state.checks.is_some(), state.is_followed) == (is_checked, !is_checked) {
@@ -215,8 +216,8 @@ impl Target {
     /// Returns a connection to the pool after its response has been read completely.
     pub(crate) fn keep(&self, connection: Connection, idle_timeout: Duration) {
         self.pool.put(connection, idle_timeout);
-        // The scope is cancelled when the target starts draining or the proxy shuts down. Its connections must then
-        // close.
+        // The shutdown scope is cancelled when the target starts draining or the proxy shuts down. The target's
+        // connections must then close.
         if self.scope.token().is_cancelled() {
             self.pool.clear();
         }

@@ -1,8 +1,8 @@
-//! The on-disk cache of the last routing table. The proxy serves it until a controller responds.
+//! The on-disk cache of the last routing table. The proxy serves that table until a controller responds.
 //!
 //! Updates are appended to the file `routes`, which is rewritten when it has doubled in size. Reading stops at the
-//! first record with a wrong checksum, so a crash leaves an older table and never a corrupt one. Full tables from older
-//! controllers are stored in the file `table` instead.
+//! first record with a wrong checksum, so a crash leaves an older table and never a corrupt one. Controllers of older
+//! Berth versions send full tables, which are stored in the file `table` instead.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -27,7 +27,7 @@ const LAST: &str = "id";
 const WHOLE: &str = "table";
 const UPDATES: &str = "routes";
 
-/// The number of bytes that may be appended to the cache file before it is rewritten, however small the file is.
+/// The number of bytes that may always be appended to the cache file before it is rewritten, even if the file is small.
 const MIN_ROOM: usize = 1 << 20;
 
 // === impl Kept ===
@@ -51,7 +51,8 @@ impl Kept {
     /// Loads one full table or a series of updates. Unreadable data is skipped, because a controller will send the
     /// current table.
     pub(super) fn load(&self) -> Vec<Table> {
-        // If both files exist, an older version of the proxy has run since, so the full table is the newer one.
+        // If both cache files exist, an older version of the proxy ran after the updates were written, so the full
+        // table is the more recent.
         let path = self.folder.join(WHOLE);
         if let Ok(bytes) = std::fs::read(&path) {
             let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
@@ -67,7 +68,8 @@ impl Kept {
         std::iter::from_fn(next).collect()
     }
 
-    /// Appends an update. Returns false if the caller has to [`Self::store`] everything instead.
+    /// Appends an update to the cache file. Returns false if the caller has to rewrite the whole cache with
+    /// [`Self::store`] instead.
     pub(super) fn append(&mut self, update: &Table) -> bool {
         let Some(room) = self.room.checked_sub(update.encoded_len() + 1) else { return false };
         self.room = room;

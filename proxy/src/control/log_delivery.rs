@@ -138,7 +138,8 @@ impl Courier {
         }
     }
 
-    /// Sends all buffered lines to `controller`. Stops at the first batch that it cannot store at the moment.
+    /// Sends all buffered lines to `controller`. Stops at the first batch that the controller cannot store at the
+    /// moment.
     async fn send(&self, controller: &str) -> Result<(), Status> {
         let mut client = None;
         while let Some((load_balancer, lines)) = self.traffic.access_logs().take() {

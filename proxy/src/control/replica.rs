@@ -1,4 +1,5 @@
-//! This proxy's copy of its routing table: it applies what a controller sends, serves the result and caches it.
+//! This proxy's copy of its routing table. The proxy applies a controller's updates to the copy, serves the result and
+//! caches it on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,8 +27,8 @@ pub(crate) struct Replica {
     errors: BTreeMap<u64, String>,
     cache: Option<Kept>,
     pub(super) observer: Option<Observer>,
-    /// Whether to retain only the groups that this proxy checks, so that a thousand simulated proxies fit into one
-    /// process.
+    /// Whether to retain only the target groups that this proxy health-checks, so that a thousand simulated proxies fit
+    /// into one process.
     pub(super) is_sparse: bool,
 }
 
@@ -57,7 +58,8 @@ impl Replica {
         (replica, !tables.is_empty())
     }
 
-    /// Returns the bucket digests for `Report.digests`, or nothing if there are no entries.
+    /// Returns the digests of the routing table's entries for `Report.digests`, one per bucket of entries. Empty if
+    /// there are no entries.
     pub(super) fn digests(&self) -> Vec<u64> {
         if self.entries.is_empty() {
             return Vec::new();
@@ -92,7 +94,8 @@ impl Replica {
         if self.merge(&table, traffic).is_none_or(|groups| !traffic.serve_targets(&groups)) {
             self.serve(traffic);
         }
-        // The targets that a handover carries over are not in the update, so the whole cache must be rewritten.
+        // After the controllers are restored from a backup, the proxy carries over the targets that it was serving (a
+        // handover). Those targets are not in the update, so the whole cache must be rewritten.
         let has_handover = update.entries.iter().any(|entry| entry.handover.is_some());
         if let Some(mut cache) = self.cache.take() {
             if has_handover || !cache.append(&table) {
@@ -135,7 +138,8 @@ impl Replica {
                     self.errors.remove(&entry.key);
                 }
                 Err(error) => {
-                    // Version 0 makes the bucket's digest differ, so the next session sends the entry again.
+                    // Version 0 makes the digest of the entry's bucket differ from the controller's, so the controller
+                    // sends the entry again in the next session.
                     known.0 = 0;
                     self.errors.insert(entry.key, error);
                 }

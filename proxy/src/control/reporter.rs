@@ -1,4 +1,5 @@
-//! Builds the targets and counters of reports, either in full or as changes since the previous report.
+//! Builds the target health and the request counters that the proxy reports to a controller, either in full or as
+//! changes since the previous report.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,7 @@ impl Reporter {
         wire::Report { targets, is_delta: true, ..wire::Report::default() }
     }
 
-    /// Adds the counters' increases since the previous report to a delta.
+    /// Adds to a delta report how much each counter has increased since the previous report.
     pub(super) fn add_counters(&mut self, traffic: &Traffic, report: &mut wire::Report) {
         let routes = traffic.routes();
         self.groups.retain(|arn, _| routes.groups.contains_key(arn));

@@ -1,8 +1,9 @@
-//! The session with any controller that responds. The proxy receives routing table changes, and sends changes of target
-//! health and counters.
+//! The proxy's session with any controller that responds. The proxy receives routing table changes, and sends changes
+//! of target health and counters.
 //!
-//! Until a controller has sent an update, it may be an older version that expects full reports. While the proxy waits
-//! for its first table it sends only heartbeats, because a controller that delays the table is busy.
+//! A controller that has not sent an incremental update yet may run an older Berth version, which expects full reports.
+//! While the proxy waits for its first table it sends only heartbeats, because a controller that delays the table is
+//! busy.
 
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ pub(crate) struct Session {
 struct Exchange {
     reporter: Reporter,
     has_table: bool,
-    /// Whether the controller sends updates, and so understands deltas.
+    /// Whether the controller sends incremental updates, which shows that it also understands delta reports.
     has_updates: bool,
     /// The parts of a multi-part update that have arrived so far.
     partial: Option<Table>,
@@ -82,8 +83,8 @@ enum Occasion {
 // === impl Session ===
 
 impl Session {
-    /// Creates the session of a simulated proxy, which opens no other sockets, has no cache, and retains only the
-    /// groups that it checks.
+    /// Creates the session of a simulated proxy. Such a proxy opens no other sockets, has no cache, and retains only
+    /// the target groups that it health-checks.
     pub(crate) fn simulated(
         controllers: Vec<String>,
         connector: Connector,
@@ -149,7 +150,8 @@ impl Session {
 
     /// Runs one session with `controller`, and returns the reason that it ended.
     async fn hold(&mut self, controller: &str, exchange: &mut Exchange, token: &CancellationToken) -> Status {
-        // Updates are split into parts, but a single entry, or an older controller's full table, can have any size.
+        // Updates are split into parts, but a message can still have any size: it may hold one large entry, or a full
+        // table from a controller of an older Berth version.
         let mut client =
             ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
                 .max_decoding_message_size(usize::MAX);
@@ -269,8 +271,8 @@ impl Session {
         }
     }
 
-    /// At shutdown, reports to the controller when the proxy will serve again. Only does so if its listening sockets
-    /// stay open across the restart, so that clients wait.
+    /// At shutdown, reports to the controller when the proxy will serve again. Does nothing unless the listening
+    /// sockets stay open across the restart, which makes clients wait for the new process.
     async fn part(
         &self,
         exchange: &mut Exchange,

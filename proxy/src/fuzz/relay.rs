@@ -1,4 +1,5 @@
-//! Runs an exchange through the relay and through hyper, in memory and with a paused clock, and compares what the target and the client get.
+//! Compares the relay (the proxy's HTTP/1.1 fast path) with hyper. The same exchange runs through each, in memory and
+//! with a paused clock, and the target and the client must get the same messages.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -160,8 +161,8 @@ async fn forward(
     Some(response)
 }
 
-/// Runs a function with a connection to a mock target that follows the script and closes some time later. Also returns
-/// the bytes that the target received.
+/// Runs a function with a connection to a mock target. The target follows the script, and closes the connection some
+/// time later. Also returns the bytes that the target received.
 async fn with_target<T>(
     sender: Sender,
     (response, read_size): Script<'_>,

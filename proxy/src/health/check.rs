@@ -23,8 +23,8 @@ use crate::millis;
 use crate::tls::upstream;
 use crate::transport::proxy_protocol;
 
-/// Lets targets distinguish health checks from client requests. Source: ELB user guide, "Health checks for your target
-/// groups".
+/// The User-Agent header that lets targets distinguish health checks from client requests. Source: ELB user guide,
+/// "Health checks for your target groups".
 const USER_AGENT: &str = "ELB-HealthChecker/2.0";
 
 /// An empty gRPC message: a zero compression flag and a zero length.
@@ -48,8 +48,8 @@ pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
 }
 
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
-/// success makes it healthy. These extra checks never count against it: it gets the unhealthy threshold times the
-/// interval to start. After that, the group's interval and thresholds apply.
+/// success makes it healthy. These extra checks never count against the target: its time to start is the unhealthy
+/// threshold multiplied by the interval. After that, the group's interval and thresholds apply.
 async fn schedule<F: Future<Output = Result<(), String>>>(
     target: &Target,
     start: Start,
@@ -192,8 +192,8 @@ mod tests {
     use super::*;
     use crate::balancing::target::Way;
 
-    /// Returns the health, after `seconds`, of a target with the default check settings that passes its checks during
-    /// `up`.
+    /// Returns the health of a target after `seconds`. The target has the default check settings, and passes its checks
+    /// during the seconds in `up`.
     async fn health_after(seconds: u64, up: Range<u64>) -> TargetHealth {
         let check = HealthCheck {
             interval_ms: 30_000,

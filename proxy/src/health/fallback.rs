@@ -1,8 +1,8 @@
 //! Fallback health checks while no controller is reachable.
 //!
-//! Without a controller, no health verdicts arrive. The proxy retains the last verdicts, and checks the groups that
-//! receive requests itself until it has a session again. Idle groups stay unchecked, so that an outage does not make
-//! every proxy check every target.
+//! Without a controller, the health results of other proxies do not arrive. The proxy retains the last results. Until
+//! it has a session again, it runs its own checks for the target groups that receive requests. Idle groups stay
+//! unchecked, so that an outage does not make every proxy check every target.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::traffic::Traffic;
 /// The interval at which the proxy scans for groups that have received requests.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The number of periods without a session before fallback checks start. Switching to another controller takes less
-/// time.
+/// The number of scan intervals without a controller session before fallback checks start. Switching to another
+/// controller takes less time than this.
 const GRACE: u32 = 5;
 
 /// Starts fallback health checks whenever the proxy has no session. Runs until the future is dropped.

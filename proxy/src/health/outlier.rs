@@ -24,7 +24,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub(crate) struct Judge {
     record: Mutex<Record>,
-    /// Whether the record has a failure or an ejection. If it has neither, recording a success takes no lock.
+    /// Whether the target has a recorded failure or ejection. While this is false, recording a success takes no lock.
     is_suspect: AtomicBool,
     signal: Arc<Signal>,
 }
@@ -52,7 +52,7 @@ impl Judge {
         let (mut record, now) = (self.record.lock(), Instant::now());
         if is_good {
             record.failures = 0;
-            // Reset the backoff once the target has been back for as long as it was ejected.
+            // Reset the ejection backoff once the target has been back in service for as long as it was ejected.
             if record.out_until.is_some_and(|until| now.saturating_duration_since(until) >= record.pause) {
                 (record.pause, record.out_until) = (Duration::ZERO, None);
             }

@@ -1,9 +1,9 @@
-//! Percent-encodes the characters of an HTTP/1 request target that real clients send raw and hyper rejects, such as `"`
-//! in a query.
+//! Percent-encodes certain characters in an HTTP/1 request target, such as `"` in a query. Real clients send these
+//! characters unencoded, but hyper rejects them.
 //!
 //! The escaper follows the connection's framing to find request lines, but it makes no decisions: hyper parses the
-//! result, and targets get what hyper parsed. After an upgrade, or framing that it does not understand, it passes the
-//! rest of the stream through unchanged.
+//! result, and targets get what hyper parsed. After an upgrade, or framing that the escaper does not understand, the
+//! rest of the stream passes through unchanged.
 
 use percent_encoding::percent_encode_byte;
 

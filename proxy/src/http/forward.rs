@@ -148,7 +148,7 @@ async fn forward(
         check_protocol(head, group.protocol)?;
         let fault = if tried.is_empty() { Fault::NoTarget } else { Fault::BadGateway };
         let is_suspect = |target: &Target| suspect.as_ref().is_some_and(|it| it.address == target.address);
-        // A closed idle connection must not end a sticky session.
+        // If the target only closed an idle connection, that must not end the client's sticky session.
         let known = group.known(&head.headers).filter(|it| !tried.contains(&it.address) || is_suspect(it));
         if known.is_some() && tried.is_empty() {
             group.tally.asked();
@@ -201,7 +201,7 @@ async fn forward(
             }
             Attempt::Lost(fault) => return Err(fault),
             Attempt::Untouched(whole) => body = whole,
-            // Do not retry a second time: a request that crashes two targets would crash them all.
+            // Do not retry a second time: a request that has crashed two targets would crash all the others too.
             Attempt::Unanswered { .. } if is_repeated => return Err(Fault::BadGateway),
             Attempt::Unanswered { body: whole, was_reused } => {
                 if was_reused {
@@ -271,8 +271,8 @@ fn relay(
         if let Some(record) = &mut record {
             record.answered(&response);
         }
-        // The task of the client's connection ends with the upgrade and releases its connection slot, so the tunnel
-        // takes a new slot.
+        // The task that serves the client's connection ends with the upgrade and releases its connection permit, so the
+        // tunnel takes a new permit.
         let seat = traffic.seat();
         let connection = response.body_mut().release();
         traffic.scope().spawn("upgraded connection", OnError::Log, async move {
@@ -311,7 +311,8 @@ async fn tunnel(client: OnUpgrade, target: OnUpgrade, pace: &Pace) -> usize {
 // === impl Forward ===
 
 impl Forward {
-    /// Returns the group in the client's stickiness cookie, or else a random group according to the weights.
+    /// Returns the target group that the client's stickiness cookie names, or else a random group according to the
+    /// weights.
     pub(crate) fn group(&self, headers: &HeaderMap, entropy: &Entropy) -> Option<&Arc<Group>> {
         let shares = || self.shares.iter().filter(|(_, weight)| *weight > 0);
         if self.sticky_s > 0 {
@@ -336,7 +337,7 @@ impl Forward {
 // === impl Group ===
 
 impl Group {
-    /// Returns the target in the client's stickiness cookie, if that target is still healthy.
+    /// Returns the target that the client's stickiness cookie names, if that target is still healthy.
     fn known(&self, headers: &HeaderMap) -> Option<Arc<Target>> {
         let stickiness = self.stickiness.as_ref()?;
         let name = if stickiness.cookie.is_empty() { cookie::TARGET } else { cookie::APPLICATION };

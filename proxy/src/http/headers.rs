@@ -265,7 +265,8 @@ fn name_port(headers: &mut HeaderMap, port: u16) {
     }
 }
 
-/// Returns the X-Forwarded-For value with the client's address appended. Fails if the request has made too many hops.
+/// Returns the X-Forwarded-For value with the client's address appended. Fails if the request has passed through too
+/// many proxies.
 fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderValue, Fault> {
     let mut way: Vec<u8> = Vec::with_capacity(32);
     for value in headers.get_all(FORWARDED_FOR) {

@@ -47,8 +47,8 @@ impl KeySet {
         self.text == text
     }
 
-    /// Returns whether the key set has failed to verify a token since the last call, which suggests that the provider
-    /// has a newer key.
+    /// Returns whether the key set has failed to verify a token since the last call. Such a failure suggests that the
+    /// issuer has published a new key.
     pub(crate) fn take_stale(&self) -> bool {
         self.is_stale.swap(false, Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! A client connection while hyper serves it. Once idle, the connection returns to the relay, where it holds no
-//! buffers.
+//! A client connection while hyper serves it. Once idle, the connection returns to the relay (the HTTP/1.1 fast path),
+//! where it holds no buffers.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use crate::transport::socket::Stream;
 pub(crate) struct Known {
     pub(crate) end: Stream,
     pub(crate) unread: Bytes,
-    /// The escaper for new input. It has already processed `unread`.
+    /// The escaper that percent-encodes request targets in new input. It has already processed `unread`.
     pub(crate) escaper: Escaper,
     pub(crate) is_flushed: Arc<AtomicBool>,
 }

@@ -81,8 +81,8 @@ pub(crate) fn expression(text: &str, case: Case) -> Option<Regex> {
         .ok()
 }
 
-/// Converts a rewrite's replacement to the syntax of the regex crate. `$1` is the first capture group whatever follows
-/// it, and any other `$` is literal.
+/// Converts the replacement text of a rewrite rule to the syntax of the regex crate. In the input, `$1` means the first
+/// capture group regardless of the next character, and any other `$` is literal.
 pub(crate) fn replacement(text: &str) -> String {
     let (mut read, mut chars) = (String::new(), text.chars().peekable());
     while let Some(char) = chars.next() {

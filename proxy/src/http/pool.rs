@@ -34,11 +34,11 @@ struct Entry {
 pub(crate) enum Reuse {
     /// Any connection, because the request can be retried if the target has just closed it.
     Any,
-    /// The request cannot be retried, so the runtime first gets a chance to notice that the target closed the
-    /// connection.
+    /// A pooled connection, but only after the runtime has had a chance to notice that the target closed it. Used for
+    /// requests that cannot be retried.
     Checked,
-    /// No pooled connection: this is the last attempt, and it must not fail on another connection that the target has
-    /// closed.
+    /// No pooled connection. Used for a request's last attempt, which must not fail on yet another connection that the
+    /// target has closed.
     Never,
 }
 
@@ -109,7 +109,8 @@ impl Target {
                 return Ok((kept, true));
             }
         }
-        // Opening a connection is boxed: most requests find one in the pool, and their futures should stay small.
+        // The future that opens a connection is boxed, to keep request futures small: most requests find a connection
+        // in the pool.
         let is_judged = self.judge.is_some();
         let kind = (self.check.protocol(), &self.way, is_judged);
         let made = Box::pin(Connection::open(self.address, kind, sender, connections)).await;

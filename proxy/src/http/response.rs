@@ -59,7 +59,8 @@ pub(crate) enum Fault {
     Trace,
     /// A rule's rewrite produced an invalid request.
     Rewrite,
-    /// Targets could interpret the path in several ways, which match rules with different authentication.
+    /// Targets could interpret the path in several ways, and those interpretations match rules with different
+    /// authentication.
     AmbiguousPath,
     /// The request's protocol does not match the target group's protocol version.
     WrongProtocol,
@@ -137,7 +138,8 @@ impl Relayed {
         self.record = Some(Box::new(record));
     }
 
-    /// Takes the target's spelling of the response head. It is empty unless the relay read the response.
+    /// Takes the header names and reason phrase as the target spelled them. The result is empty unless the relay read
+    /// the response.
     pub(crate) fn take_spelling(&mut self) -> Spelling {
         match &mut self.body {
             Download::Direct(exchange) => std::mem::take(&mut exchange.spelling),

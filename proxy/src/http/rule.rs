@@ -93,8 +93,9 @@ pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> R
     let strict = first(head, &normal.path).ok_or(Fault::NoTarget)?;
     let mut chosen = &rules[strict];
     for loose in path::loose_readings(&normal.path) {
-        // A later rule applies only if the loose path has dot segments, which can escape the matched path.
-        // `/projects/a%2Fb` may legitimately match a rule only in its encoded form.
+        // A rule after the normal match applies only if the loosely interpreted path has dot segments, which can escape
+        // the matched path. Without them the normal match stands: `/projects/a%2Fb` may legitimately match a rule only
+        // in its encoded form.
         let Some(at) = first(head, &loose.path).filter(|at| *at < strict || loose.had_dot_segments) else {
             continue;
         };

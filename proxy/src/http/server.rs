@@ -60,8 +60,7 @@ struct Client {
     requests: Arc<AtomicUsize>,
     pace: Pace,
     has_asked: AtomicBool,
-    /// Whether the last request has been read completely. Always false for a request with a body, where this is
-    /// unknown.
+    /// Whether the last request is known to have been read completely. Always false for a request with a body.
     is_read: AtomicBool,
     is_flushed: Arc<AtomicBool>,
     scope: Shutdown,
@@ -157,8 +156,8 @@ impl Client {
         self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
         let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
-        // The relay sends only HTTP/2 requests here, because only hyper can reproduce the header spelling of an HTTP/1
-        // request that it parsed.
+        // Of the requests that hyper has read, only HTTP/2 requests may go to the target through the relay. For an
+        // HTTP/1 request, only hyper can reproduce the header spelling that it parsed.
         let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
         let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
         let (head, body) = request.into_parts();
@@ -239,7 +238,7 @@ impl Client {
                 if length == PREFACE.len() {
                     return true;
                 }
-                // Peeked bytes keep the socket readable, so there is no event to wait for.
+                // Peeked bytes keep the socket readable, so no event announces further bytes. Poll for them instead.
                 sleep(limits::SOCKET_SAMPLE).await;
             }
             false

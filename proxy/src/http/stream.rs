@@ -1,6 +1,8 @@
-//! Runs the streams of an HTTP/2 client in the task of its connection, and resets one whose client has stopped reading for the idle timeout.
+//! Runs the streams of an HTTP/2 client in the task of its connection. A stream is reset if the client has not read
+//! from it for the idle timeout.
 //!
-//! hyper does not poll a response body while the stream's window is closed, so the body cannot enforce that timeout itself.
+//! hyper does not poll a response body while the stream's window is closed, so the body cannot enforce that timeout
+//! itself.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -21,7 +23,8 @@ use crate::transport::timeout::Pace;
 #[derive(Clone, Default)]
 pub(crate) struct Streams(Arc<Mutex<Vec<Part>>>);
 
-/// The future of one HTTP/2 stream, which yields `None`, or of the connection, which yields its result.
+/// The future of one HTTP/2 stream or of the whole connection. A stream yields `None`, and the connection yields its
+/// result.
 type Part = BoxFuture<'static, Option<io::Result<()>>>;
 
 tokio::task_local! {

@@ -1,5 +1,5 @@
-//! Request smuggling tests: requests whose framing two servers could interpret differently. None may reach a target in
-//! a form where the following bytes look like another request.
+//! Request smuggling tests: requests whose framing two servers could interpret differently. No such request may reach a
+//! target in a form that makes the bytes after it look like another request.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

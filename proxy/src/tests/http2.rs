@@ -26,7 +26,8 @@ use crate::tls::server::Secure;
 use crate::tls::server::tests::made;
 use crate::transport::timeout::{Pace, Watched};
 
-/// A TLS server with two streams per connection. It never responds to `/wait`, sends 20 MB for `/large`, and otherwise echoes the URI.
+/// A TLS server that allows two HTTP/2 streams per connection. It never responds to `/wait`, sends 20 MB for `/large`,
+/// and otherwise echoes the URI.
 fn server() -> Server {
     Server::raw(|stream, requests| {
         let settings = wire::Tls {

@@ -25,8 +25,8 @@ fn guarded(pattern: &str) -> wire::Rule {
     wire::Rule { token, ..forward(Part::Path, pattern) }
 }
 
-/// Checks rows of a requested URL and its expected result: the URL that the target receives, or else the response
-/// status.
+/// Checks each row, which holds a URL to request and the expected result. The result is the URL that the target
+/// receives, or else the response status.
 async fn check(rules: &[wire::Rule], rows: &[(&str, &str)]) {
     let server = Server::start(|request| ok(request.split(' ').nth(1)?));
     let (_traffic, port, _shutdown) = start_with(|port| {

@@ -72,7 +72,7 @@ async fn idle_connections_hold_no_pipes() {
     let open =
         std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| entry.ok()?.path().read_link().ok());
     let pipes = open.filter(|name| name.to_string_lossy().starts_with("pipe:")).count();
-    // Threads keep spare pipes, and other tests share the process.
+    // The bound is loose, because threads keep spare pipes and other tests share the process.
     assert!(pipes < 3 * clients.len(), "{pipes} pipe descriptors");
 }
 

@@ -1,8 +1,8 @@
 //! Selects which of a listener's certificates is served to a client.
 //!
-//! Among the certificates that match the requested name and that the client supports, it prefers a currently valid one,
-//! then an exact name to a wildcard, ECDSA to RSA, the longer key and the later expiry. If none matches, the client
-//! gets the default certificate.
+//! The candidates are the certificates that match the requested name and that the client supports. They are ranked by
+//! these preferences, in order: currently valid, an exact name over a wildcard, ECDSA over RSA, the longer key, and the
+//! later expiry. If there is no candidate, the client gets the default certificate.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -73,8 +73,8 @@ impl Secure {
         let mut config = builder
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
-        // Only HTTP listeners offer HTTP in ALPN: a client of another protocol would be rejected if the offered list
-        // lacked its protocol.
+        // Only HTTP listeners offer HTTP in ALPN. On other listeners, the offer would reject every client whose
+        // protocol is not in the list.
         if speaks_http {
             let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
             config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();

@@ -45,8 +45,8 @@ struct Keys {
 /// The maximum length of the line with the target's address, including the newline.
 const NAME_BYTES: u64 = 32;
 
-/// How long a tunnel waits for its target to appear in the local routing table, which may lag behind that of the
-/// connecting proxy.
+/// How long an incoming tunnel waits for its target to appear in the local routing table. That table may lag behind the
+/// connecting proxy's table.
 const NEWS: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 

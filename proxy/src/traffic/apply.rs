@@ -21,7 +21,7 @@ use crate::virtual_ip::conflict::Assignment;
 // === impl Traffic ===
 
 impl Traffic {
-    /// Serves this table from the next request on.
+    /// Makes the proxy use this routing table, starting with the next request.
     pub fn serve(&self, table: &wire::Table) {
         self.serve_parts(&Parts::of(table));
     }
@@ -63,7 +63,8 @@ impl Traffic {
         });
     }
 
-    /// Replaces only the targets of some groups. Returns false, and does nothing, if a group is new or has other settings.
+    /// Replaces only the targets of some groups. Returns false, and does nothing, if a group is new or its balancing
+    /// settings have changed.
     pub(crate) fn serve_targets(&self, changed: &[Arc<wire::TargetGroup>]) -> bool {
         let routes = self.routes();
         let find = |told: &Arc<wire::TargetGroup>| {
@@ -120,8 +121,8 @@ impl Traffic {
             };
             target.expects_proxy_header.store(told.tells_client, Ordering::Relaxed);
             target.set_verdict(told.has_verdicts && !not_healthy.contains(text));
-            // If the health check has just changed, the controller's verdict on the target is about the old check, so
-            // it is not trusted.
+            // If the health check settings have just changed, the target health that the controller reports comes from
+            // the old check, so it is not trusted.
             self.assign(&target, !told.is_checked_elsewhere, old.is_none() || same.is_some());
             targets.push(target);
         }

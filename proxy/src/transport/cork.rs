@@ -15,7 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::limits::CORKED_BYTES;
 use crate::transport::socket::Stream;
 
-/// A stream that ignores flushes. Whatever writes to it must run within [`Corked::drive`]. Clones are the same stream.
+/// A stream that buffers writes and ignores flushes. Code that writes to it must run within [`Corked::drive`]. Clones
+/// share the same stream.
 #[derive(Clone, Debug)]
 pub(crate) struct Corked(Arc<Mutex<Inner>>);
 
@@ -24,7 +25,7 @@ struct Inner {
     stream: Stream,
     /// Buffered output. Its memory is released between bursts of writes.
     unsent: BytesMut,
-    /// Whether the writer has tried to flush during this poll, and waits for the stream.
+    /// Whether the writer has tried to flush during this poll, and is waiting for the underlying stream.
     is_blocked: bool,
 }
 
@@ -38,7 +39,7 @@ impl Corked {
         Self(Arc::new(Mutex::new(Inner { stream, unsent: BytesMut::new(), is_blocked: false })))
     }
 
-    /// Runs the writer, and flushes whenever it waits and when it ends.
+    /// Runs the writer future, and flushes the buffered output whenever that future waits and when it ends.
     pub(crate) async fn drive<T>(&self, mut writer: Pin<&mut impl Future<Output = T>>) -> io::Result<T> {
         poll_fn(|context| {
             let polled = writer.as_mut().poll(context);
@@ -136,7 +137,7 @@ mod tests {
             for part in sent.chunks(7_000) {
                 stream.write_all(part).await.unwrap();
             }
-            // The peer responds only after the last byte, which the writer's own flushes never send.
+            // The peer responds only after it has the last byte. The writer's own flushes never send that byte.
             stream.read_u8().await.unwrap()
         });
         let reader = async {

@@ -1,4 +1,5 @@
-//! The idle timeout of a relayed TCP connection. On a network load balancer, TCP keepalive packets from either side restart it, as in AWS.
+//! The idle timeout of a relayed TCP connection. On a network load balancer, TCP keepalive packets from either side
+//! restart the timeout, as in AWS.
 //!
 //! The kernel answers those packets itself, so they show only in the socket's count of received segments.
 
@@ -17,7 +18,7 @@ use crate::transport::timeout::Pace;
 pub(crate) enum Activity {
     /// Only payload data restarts the timeout. Used for Service Connect, where the proxy sends its own keepalives.
     Payload,
-    /// Any received packet.
+    /// Any received packet restarts the timeout.
     Packets,
 }
 
@@ -31,7 +32,8 @@ pub(crate) struct Idle {
     segments: [u32; 2],
 }
 
-/// How many times the sockets are sampled per idle timeout. An idle connection closes at most one sample late.
+/// How many times the sockets are sampled per idle timeout. An idle connection may outlast its timeout by up to one
+/// sampling interval.
 const SAMPLES: u32 = 16;
 
 // === impl Idle ===

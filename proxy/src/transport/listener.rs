@@ -114,8 +114,8 @@ fn hand_over(
     Ok(())
 }
 
-/// Returns the address that the client connected to, and a connection permit unless the proxy is full. Returns `None`
-/// if the client is not allowed on that listener.
+/// Returns the address that the client connected to, and a connection permit unless the proxy is at its connection
+/// limit. Returns `None` if the client is not allowed on that listener.
 fn admit(traffic: &Traffic, stream: &TcpStream, peer: SocketAddr) -> Option<(SocketAddrV4, Option<Seat>)> {
     let SocketAddr::V4(at) = stream.local_addr().ok()? else { return None };
     let routes = traffic.routes();

@@ -67,7 +67,7 @@ mod option {
     );
 }
 
-/// Time for the acknowledgement of a retransmission to arrive.
+/// The time allowed for the acknowledgement of a retransmission to arrive.
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 // === impl Socket ===
@@ -101,7 +101,8 @@ impl Socket {
         {
             let statistics = Statistics::of(&self.stream)?;
             if statistics.is_unreachable(timeout) {
-                // Queued data must not arrive later, when the request may have been retried elsewhere.
+                // Discard the queued data. It must not reach the peer later, when the request may have been retried
+                // elsewhere.
                 self.stream.set_zero_linger()?;
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer's host is unreachable"));
             }

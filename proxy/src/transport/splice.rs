@@ -99,7 +99,8 @@ impl Pipe {
             return Ok(pipe);
         }
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-        // Above the user's quota the pipe keeps its default size, which only costs more calls.
+        // Resizing fails once the user's pipe quota is used up. The pipe then keeps its default size, which only costs
+        // more system calls.
         let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
         Ok(Self { reader, writer })
     }

@@ -1,9 +1,9 @@
 //! Holds the virtual IPs of load balancers on this host, each on the network interface of its subnet.
 //!
-//! Controllers assign each address to exactly one host. Two mechanisms preserve that when no controller is reachable.
-//! The kernel removes an address that is not renewed within [`LIFETIME`], so a host whose proxy has died stops
-//! responding for it. And when two hosts claim an address, [`Conflicts`] decides which keeps it. [`Takeover`] replaces
-//! a holder that is lost while there is no controller.
+//! Controllers assign each address to exactly one host. Two mechanisms keep an address on a single host when no
+//! controller is reachable. First, the kernel removes an address that is not renewed within [`LIFETIME`], so a host
+//! whose proxy has died stops responding for it. Second, when two hosts claim an address, [`Conflicts`] decides which
+//! keeps it. If the holder is lost while there is no controller, [`Takeover`] replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,8 +38,8 @@ const RESTART: Duration = Duration::from_secs(10);
 /// How long a newly started proxy waits for a controller before it claims the virtual IPs in its cached routing table.
 const HESITATION: Duration = Duration::from_secs(3);
 
-/// The number of initial renewals of a virtual IP that always send an ARP announcement. `TOLD_EVERY` is the later
-/// interval, in renewals.
+/// The number of initial renewals of a virtual IP that always send an ARP announcement. `TOLD_EVERY` is the number of
+/// renewals between later announcements.
 const TOLD_AT_FIRST: u32 = 3;
 const TOLD_EVERY: u32 = 10;
 
@@ -156,7 +156,7 @@ impl Host {
                 tokio::select! {
                     // Cancel-safe: an unseen change is reported by the next call.
                     _ = self.wanted.changed() => break,
-                    // Cancel-safe: the deadline is fixed, and the next round renews all addresses.
+                    // Cancel-safe: the deadline is fixed, and the next iteration renews all addresses.
                     () = sleep_until(next) => break,
                     // Cancel-safe: `hear` reads a frame only when it is ready.
                     heard = self.neighbours.hear() => if let Ok((packet, link)) = heard
@@ -169,8 +169,8 @@ impl Host {
         }
     }
 
-    /// Runs one round without a controller session: takes over the virtual IPs that have no holder, and probes for the
-    /// others.
+    /// Runs one periodic check while there is no controller session. It takes over the virtual IPs that have no holder,
+    /// and sends ARP probes for the others.
     fn watch_holders(&mut self, assignment: &Assignment) {
         let Ok(links) = links() else { return };
         self.taken.retain(|address| assignment.served.contains(address));
@@ -232,7 +232,7 @@ impl Host {
         }
     }
 
-    /// The revision of the assignment; `None` without a controller session.
+    /// Returns the state revision of this proxy's virtual IP assignment, or `None` without a controller session.
     fn revision(&self) -> Option<u64> {
         self.traffic.is_told().then(|| self.wanted.borrow().revision)
     }
@@ -252,11 +252,12 @@ impl Host {
         {
             held.is_probed = held.is_probed || is_neighbour(target);
         }
-        // The reply to a probe displaces no holder: it may come from proxy ARP, or from a host whose proxy has just died.
+        // A reply to an ARP probe never makes this host give up an address. The reply may come from proxy ARP, or from
+        // a host whose proxy has just died.
         if target.is_unspecified() { Reaction::Ignore } else { self.dispute(packet, index) }
     }
 
-    /// Reacts to an ARP packet in which another host claims its source address.
+    /// Reacts to an ARP packet in which another host claims to hold the packet's source address.
     fn dispute(&mut self, claim: &Packet, index: usize) -> Reaction {
         let address = claim.source;
         // A proxy that starts from its cached routing table leaves a virtual IP to the host that has taken it over.
@@ -331,8 +332,8 @@ impl Link {
     }
 }
 
-/// Returns the interface with this index, if it is in the address's subnet and the sender is another host. A container
-/// on a local bridge must not be able to move a virtual IP.
+/// Returns the interface with this index, provided that it is in the address's subnet and the ARP sender is another
+/// host. A container on a local bridge must not be able to move a virtual IP.
 fn shared_link(address: Ipv4Addr, sender: Hardware, index: usize) -> Option<Link> {
     let links = links().ok()?;
     let is_own = links.iter().any(|link| link.hardware.addr() == Some(sender));
@@ -355,7 +356,8 @@ fn links() -> io::Result<Vec<Link>> {
 }
 
 /// Whether this renewal of a virtual IP sends an ARP announcement. A proxy without a controller session stops after the
-/// first few: in a partition it would draw clients away from a new holder that it cannot hear.
+/// first few announcements. In a partition, further ones would draw clients away from a new holder whose packets it
+/// cannot receive.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
     // The previous holder may still announce the address during the seconds until it loses its session.
     let is_due = confirmations < TOLD_EVERY || confirmations.is_multiple_of(TOLD_EVERY);

@@ -30,7 +30,7 @@ const REQUEST: [u8; 2] = [0, 1];
 const PADDING: usize = 42;
 const MARKER: &[u8] = b"berth1";
 
-/// An ARP request or reply. An unspecified `source` marks a probe, and an unspecified `target` the reply to one.
+/// An ARP request or reply. In a probe, `source` is 0.0.0.0. In the reply to a probe, `target` is 0.0.0.0.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Packet {
     pub(crate) is_request: bool,

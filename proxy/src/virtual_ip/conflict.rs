@@ -1,8 +1,8 @@
 //! Decides which host keeps a virtual IP when two claim it.
 //!
-//! A proxy without a controller session yields to any claim. Between proxies with sessions the later revision wins,
-//! because the other proxy's controller may be cut off without knowing it. Against other claims the proxy announces the
-//! address again, at a limited rate so that two hosts cannot flood the link.
+//! A proxy without a controller session yields to any claim. If both proxies have sessions, the assignment from the
+//! later state revision wins, because the other proxy's controller may be cut off without knowing it. Against all other
+//! claims the proxy announces the address again, at a limited rate so that two hosts cannot flood the link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,10 +14,11 @@ use tokio::time::Instant;
 /// The minimum time between two announcements that defend one virtual IP against another host's claim.
 const DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long another host's winning claim to a virtual IP stays valid. That host repeats it every 10 s.
+/// How long another host's winning claim to a virtual IP stays valid. That host repeats its claim every 10 s.
 const CLAIM_LIFETIME: Duration = Duration::from_secs(15);
 
-/// The addresses that a controller has assigned to this proxy, at a revision of the state. Older controllers send revision 0.
+/// The virtual IPs that a controller has assigned to this proxy, at a revision of the state. Controllers of older Berth
+/// versions send revision 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Assignment {
     pub(crate) addresses: BTreeSet<Ipv4Addr>,

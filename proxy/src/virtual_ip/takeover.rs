@@ -1,8 +1,8 @@
 //! Decides when a proxy without a controller session takes over a virtual IP.
 //!
-//! Its own ARP probes must go unanswered, and a witness (another proxy, a client or a router) must keep requesting the
-//! address too. Without a witness this host may be the one that is cut off, and would draw clients away from a healthy
-//! holder.
+//! The proxy's own ARP probes must go unanswered, and a witness (another proxy, a client or a router) must keep
+//! requesting the address too. Without a witness this host may be the one that is cut off, and would draw clients away
+//! from a healthy holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,10 +13,11 @@ use tokio::time::Instant;
 
 use crate::virtual_ip::arp::Hardware;
 
-/// The number of rounds without a packet from the holder before probing starts. This keeps answered probes more than
-/// [`RETRY_GAP`] apart.
+/// The number of rounds (about one second each) without a packet from a virtual IP's holder before ARP probing starts.
+/// This keeps answered probes more than [`RETRY_GAP`] apart.
 const PROBE_AFTER: u64 = 3;
-/// The number of silent rounds before a virtual IP is taken over. A random number below [`STAGGER`] is added.
+/// The number of rounds (about one second each) without a packet from the holder before a virtual IP is taken over. A
+/// random number below [`STAGGER`] is added.
 const TAKE_AFTER: u64 = 6;
 const STAGGER: u64 = 3;
 
@@ -33,7 +34,8 @@ pub(crate) struct Takeover {
     silent: BTreeMap<Ipv4Addr, Silence>,
 }
 
-/// The rounds and ARP requests since the last packet from a virtual IP's holder.
+/// The number of one-second rounds since the last packet from a virtual IP's holder, and the ARP requests seen in that
+/// time.
 #[derive(Debug, Default)]
 struct Silence {
     rounds: u64,
@@ -41,7 +43,7 @@ struct Silence {
     requests: BTreeMap<Hardware, (Instant, Instant)>,
 }
 
-/// The virtual IPs to probe and to take over in one round.
+/// The virtual IPs to probe and to take over in one round of the takeover check.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub(crate) probe: BTreeSet<Ipv4Addr>,
@@ -51,8 +53,8 @@ pub(crate) struct Round {
 // === impl Takeover ===
 
 impl Takeover {
-    /// Decides which `watched` addresses to probe or take over. Called about once a second. It counts rounds instead of
-    /// time, so a frozen process does not mistake its pause for the holder's silence.
+    /// Decides which `watched` addresses to probe or take over. Each call is one round, and comes about once a second.
+    /// Counting rounds instead of time keeps a frozen process from mistaking its own pause for the holder's silence.
     pub(crate) fn round(&mut self, watched: &BTreeSet<Ipv4Addr>, entropy: &Entropy) -> Round {
         self.silent.retain(|address, _| watched.contains(address));
         let mut round = Round::default();

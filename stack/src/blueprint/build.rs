@@ -1,4 +1,4 @@
-//! Evaluates a whole template as far as is possible without resources, and collects its problems.
+//! Evaluates a whole template as far as is possible before any resource exists, and collects its problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -160,7 +160,7 @@ impl Builder<'_> {
         })
     }
 
-    /// Checks the resource references that the evaluator has recorded since its list was cleared, and returns their
+    /// Checks the resource references that the evaluator has recorded since they were last cleared, and returns their
     /// logical ids.
     fn check_references(&mut self, subject: &str) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();

@@ -1,7 +1,7 @@
 //! Evaluates intrinsic functions, with limits on work and nesting depth.
 //!
-//! An expression that depends on a resource that does not exist yet stays a function, so the same code finds
-//! dependencies, previews a change set and computes the final properties.
+//! If an expression depends on a resource that does not exist yet, it stays an unevaluated function. The same code can
+//! therefore find dependencies, preview a change set and compute the final properties.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use super::{Inputs, Lookup, Resolve, Scope, strings};
 use crate::limits::{DEPTH, EVALUATION_BYTES};
 use crate::template::{Template, function, is_unknown, text};
 
-/// The bytes that each value counts against the evaluation budget, in addition to its text.
+/// The fixed number of bytes that each value is charged against the evaluation budget, in addition to the length of its
+/// text.
 const VALUE_BYTES: usize = 16;
 /// A placeholder function for the result of a function whose arguments are not known yet.
 const UNKNOWN: &str = "Fn::Unknown";
@@ -27,7 +28,7 @@ pub(super) struct Evaluator<'a> {
     pub(super) scope: &'a Scope,
     pub(super) conditions: BTreeMap<String, bool>,
     pub(super) resolve: Resolve<'a>,
-    /// The lookups that the inputs lack.
+    /// The account values (such as exports) that the template needs and that are missing from the inputs.
     pub(super) missing: BTreeSet<Lookup>,
     /// The resources and attributes that the evaluated expressions referred to.
     pub(super) used: BTreeSet<(String, Option<String>)>,

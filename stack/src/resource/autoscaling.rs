@@ -98,7 +98,8 @@ const LAUNCH_CONFIGURATION: Spec = Spec {
     ..AUTO_SCALING
 };
 
-/// Only the hook with which CDK drains instances is accepted: see [`super::cdk::review`].
+/// An Auto Scaling lifecycle hook. Only the hook with which CDK drains instances is accepted: see
+/// [`super::cdk::review`].
 const LIFECYCLE_HOOK: Spec = Spec {
     name: "AWS::AutoScaling::LifecycleHook",
     naming: labelled("LifecycleHookName", 255),
@@ -164,7 +165,8 @@ fn tags(r: Step<'_>, pairs: &Value) -> Value {
     list(pairs).iter().map(tag).collect()
 }
 
-/// Updates the group. With an `UpdatePolicy` that replaces instances, a new template starts an instance refresh.
+/// Updates the Auto Scaling group. If its `UpdatePolicy` replaces instances, a change to how instances are launched
+/// starts an instance refresh.
 async fn update(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
     physical.attributes.remove(REFRESH);
     if r.old.is_none() {

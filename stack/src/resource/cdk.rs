@@ -1,7 +1,7 @@
 //! The resources that CDK adds to a stack: its metadata, and custom resources with their Lambda functions.
 //!
 //! Berth runs no Lambda functions. It implements CDK's own custom resources natively, as the stack's principal. A
-//! function is accepted only if it serves nothing but those resources.
+//! Lambda function is accepted only if its sole purpose is to serve those custom resources.
 
 use std::collections::BTreeSet;
 
@@ -210,7 +210,7 @@ async fn empty_repository(r: Step<'_>) -> Result<Progress, Failure> {
     let images = r.all("ListImages", r.only("RepositoryName", Value::Null), "imageIds").await?;
     let digests: BTreeSet<String> = list(&images).iter().map(|image| text(&image["imageDigest"])).collect();
     let ids: Vec<Value> = digests.iter().map(|digest| json!({"imageDigest": digest})).collect();
-    // The images of an image index can be deleted only after the index, so they go in the next round.
+    // The images of an image index can be deleted only after the index, so they are deleted when this step runs again.
     for batch in ids.chunks(100) {
         r.call("BatchDeleteImage", r.only("RepositoryName", json!({"imageIds": batch}))).await?;
     }

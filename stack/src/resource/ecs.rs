@@ -246,7 +246,8 @@ const GATEWAY_ASSOCIATION: Spec = Spec {
     ..ECS
 };
 
-/// Returns the description, or null if the resource is `INACTIVE`: ECS still describes deleted resources.
+/// Returns the description of an ECS resource, or null if the resource is `INACTIVE`: ECS still describes deleted
+/// resources.
 fn existing(description: &Value) -> Value {
     if at(description, "status") == "INACTIVE" { Value::Null } else { description.clone() }
 }

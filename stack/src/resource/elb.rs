@@ -17,8 +17,8 @@ const DESCRIBE: Read = Read::At(
     "LoadBalancerDescriptions/0",
 );
 
-/// Defines a list property whose items are added and removed by two operations, each with a request field named like
-/// the property.
+/// Defines a list property for which one API operation adds items and another removes them. Both requests have a field
+/// with the property's name.
 macro_rules! listed {
     ($property:literal, $add:literal, $remove:literal, $item:expr) => {
         Items(Set {
@@ -130,7 +130,7 @@ fn health_check(r: Step<'_>) -> Value {
     json!({"LoadBalancerName": r.id(), "HealthCheck": r.or("HealthCheck", default)})
 }
 
-/// Recreates all stickiness policies, because a policy can be neither changed nor deleted while a listener uses it.
+/// Recreates all stickiness policies, because a policy cannot be changed or deleted while a listener uses it.
 async fn set_policies(r: Step<'_>) -> Result<Progress, Failure> {
     let name = json!({"LoadBalancerName": r.id()});
     let set =

@@ -289,8 +289,8 @@ const OIDC_PROVIDER: Spec = Spec {
     ..IAM
 };
 
-/// Service-linked roles are accepted but not created: many templates declare the role of ECS, and their stacks would
-/// collide.
+/// Service-linked roles are accepted but not created. Many templates declare the same service-linked role for ECS, so
+/// their stacks would collide.
 const SERVICE_LINKED_ROLE: Spec = Spec {
     name: "AWS::IAM::ServiceLinkedRole",
     no_effect: "*",

@@ -226,7 +226,7 @@ fn placeholder<'a>(api: &'a dyn Api, resource: &'a Declared, tags: &'a tag::Tags
 }
 
 /// Finds the resource that an earlier attempt created, or that is to be imported. Fails if an unrelated resource has
-/// the same name, because many create calls would overwrite it.
+/// the same name, because many create calls would overwrite that resource.
 async fn find(step: Step<'_>) -> Result<Option<Physical>, Failure> {
     let Context { is_repeated, may_import, stack_name, .. } = step.context;
     let (read, is_own) = match step.spec.find {

@@ -9,13 +9,16 @@ pub(super) const IN_USE: Duration = Duration::from_secs(180);
 /// The timeout of all waits that have no specific limit. Source: CloudFormation's timeout for an ECS service.
 pub(super) const WAIT: Duration = Duration::from_secs(3 * 3_600);
 
-/// How long tasks may keep failing before their service's step fails, so that their dependencies have time to start.
+/// How long a service's tasks may keep failing before the stack step fails. This gives the tasks' dependencies time to
+/// start.
 pub(super) const CRASH_GRACE: Duration = Duration::from_secs(30);
 
-/// After [`CRASH_GRACE`], a service fails once this many attempts in a row have failed.
+/// The number of consecutive failed attempts to start tasks that fails a service's stack step, once [`CRASH_GRACE`] has
+/// passed.
 pub(super) const FAILED_ATTEMPTS: i64 = 2;
 
-/// A service's step fails if no host has had capacity for its tasks for this long, and no host is being added.
+/// How long a service's stack step waits for capacity. The step fails if no host has had room for the tasks for this
+/// long, and no host is being added.
 pub(super) const NO_ROOM: Duration = Duration::from_secs(300);
 
 /// The number of log lines of a failed container that a stack event shows.

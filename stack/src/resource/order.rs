@@ -14,8 +14,8 @@ use super::spec::has;
 const WORKLOADS: &str = "AWS::ECS::Service AWS::ECS::TaskSet AWS::ECS::ExpressGatewayService AWS::ECS::Daemon \
     AWS::Events::Rule AWS::Scheduler::Schedule";
 
-/// The resource types that must exist before the workloads that use them, each with the properties that name the
-/// resource it is attached to.
+/// The resource types that must exist before the task-starting resources (workloads) that use them. Each entry lists
+/// the properties that name what a resource of that type is attached to.
 const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::AutoScaling::AutoScalingGroup", "LaunchTemplate MixedInstancesPolicy LaunchConfigurationName"),
     ("AWS::AutoScaling::LaunchConfiguration", "UserData"),
@@ -33,8 +33,8 @@ const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::IAM::RolePolicy", "RoleName"),
 ];
 
-/// Types that need a gateway to be attached or a CIDR block to be associated first. Each entry has the type, its
-/// prerequisite type, and the property in each that names the same resource.
+/// Resource types that need a gateway to be attached or a CIDR block to be associated first. Each entry has the type,
+/// its prerequisite type, and one property of each. The dependency applies when both properties name the same resource.
 const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
     ("AWS::EC2::Route", "AWS::EC2::VPCGatewayAttachment", "GatewayId", "InternetGatewayId"),
     ("AWS::EC2::Subnet", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
@@ -60,8 +60,8 @@ pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
     pairs
 }
 
-/// Returns the supporting resources (such as policies and listeners) attached to anything that a workload refers to,
-/// directly or indirectly.
+/// Returns the supporting resources (such as policies and listeners) of a workload, which is a resource that starts
+/// tasks. They are attached to anything that the workload refers to, directly or indirectly.
 fn supports_of<'a>(
     workload: &'a Declared,
     by_id: &BTreeMap<&str, &'a Declared>,

@@ -1,7 +1,7 @@
 //! S3 buckets and their policies, through the calls of `berth.s3.v1`.
 //!
-//! Berth has no object versioning and no KMS, and rejects a template that relies on either. CDK's bootstrap bucket
-//! relies on neither: its objects are named by their hashes, and it specifies no key.
+//! Berth has no object versioning and no KMS, and rejects a template that relies on either. CDK's bootstrap bucket is
+//! accepted, because its objects are named by their hashes and it specifies no KMS key.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Secrets Manager. A generated value changes only when its settings do, and a rollback restores the previous value.
+//! Secrets Manager. A generated secret value changes only when its generation settings change, and a rollback restores
+//! the previous value.
 
 use serde_json::{Value, json};
 
@@ -109,8 +110,8 @@ async fn put_value(r: Step<'_>) -> Result<Progress, Failure> {
     Ok(Progress::Done)
 }
 
-/// Returns the prefix of a version id: the token and a hash of the generation settings. It reveals nothing about a
-/// literal secret value.
+/// Returns the prefix of a secret's version id: the resource's token and a hash of the generation settings. The prefix
+/// reveals nothing about a literal secret value.
 fn mark(r: Step<'_>) -> String {
     format!("{}-{}", r.token(), fingerprint(&r["GenerateSecretString"]))
 }

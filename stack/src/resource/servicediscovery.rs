@@ -136,7 +136,8 @@ async fn find_service(r: Step<'_>) -> Result<Value, Failure> {
     own(r, &r.all("ListServices", request, "Services").await?, "Service").await
 }
 
-/// Returns the namespace or service with this resource's name among the summaries, if this step created it.
+/// Searches the listed summaries for the namespace or service with this resource's name. Returns it only if this step
+/// created it.
 async fn own(r: Step<'_>, summaries: &Value, kind: &str) -> Result<Value, Failure> {
     let named = list(summaries).iter().filter(|it| text(&it["Name"]).eq_ignore_ascii_case(&r.name()));
     for summary in named {

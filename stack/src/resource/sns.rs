@@ -12,7 +12,7 @@ use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[SUBSCRIPTION, TOPIC, TOPIC_INLINE_POLICY, TOPIC_POLICY];
 
-/// The properties of a subscription that are its attributes in the API.
+/// The template properties of a subscription that the SNS API treats as attributes.
 const ATTRIBUTES: &str = "DeliveryPolicy FilterPolicy FilterPolicyScope RawMessageDelivery";
 
 const SNS: Spec = Spec { service: "sns", ..BASE };

@@ -25,18 +25,19 @@ pub(super) struct Spec {
     /// Properties that are accepted but not sent to the API. `*` accepts every property.
     pub(super) no_effect: &'static str,
     pub(super) required: &'static str,
-    /// Whether a change of an immutable property, from the first value to the second, needs no replacement after all.
+    /// Whether a change of an immutable property, from the first value to the second, can be made without replacing the
+    /// resource.
     pub(super) survives: fn(&str, &Value, &Value) -> bool,
     /// Returns an error message if the properties are invalid. A value that is not known yet is null.
     pub(super) check: fn(Step<'_>) -> Option<String>,
     pub(super) note: fn(&Properties) -> Option<&'static str>,
-    /// Whether no call is made for a resource with these properties.
+    /// Whether a resource with these properties is skipped, so that no API call is made for it.
     pub(super) is_inert: fn(Step<'_>) -> bool,
     pub(super) find: Find,
     /// The call that creates the resource. It returns a description in the same form as `find`.
     pub(super) create: Option<Read>,
-    /// A call whose field names are validated in the change set, for types whose `create` or parts are opaque
-    /// functions.
+    /// An API call whose field names are validated when the change set is created. It is for types that implement
+    /// `create` or their settings as functions, whose requests cannot be inspected.
     pub(super) checked: Option<Call>,
     pub(super) id: Source,
     pub(super) attributes: &'static [(&'static str, Source)],
@@ -190,8 +191,8 @@ pub(super) const fn named_in_lowercase(property: &'static str, length: usize) ->
     Some(Naming { property, length, is_lowercase: true, is_unique: true })
 }
 
-/// Returns the naming rule for a name that a replacement can share, because it is a family or is unique only within
-/// another resource.
+/// Returns the naming rule for a name that a replacement resource can reuse. Such a name is a family name, or is unique
+/// only within another resource.
 pub(super) const fn labelled(property: &'static str, length: usize) -> Option<Naming> {
     Some(Naming { property, length, is_lowercase: false, is_unique: false })
 }

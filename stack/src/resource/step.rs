@@ -10,7 +10,8 @@ use super::spec::{Call, Edit, Read, Spec, has};
 use super::{Context, Physical, Properties, limits, tag};
 use crate::api::Failure;
 
-/// The maximum length of a generated name for a type without a name property, where it serves only as the id.
+/// The maximum length of a generated name for a resource type without a name property. Such a name serves only as the
+/// resource's id.
 const ID_LENGTH: usize = 128;
 
 static NO_PROPERTIES: LazyLock<Properties> = LazyLock::new(Properties::new);
@@ -109,7 +110,8 @@ impl<'a> Step<'a> {
         self.request(|name| has(names, name), &more)
     }
 
-    /// Builds a request from all effective properties except those in `names`, and the fields of `more`.
+    /// Builds a request from the fields of `more` and all properties that have an effect, except the properties in
+    /// `names`.
     pub(super) fn except(self, names: &str, more: Value) -> Value {
         self.request(|name| self.spec.obeys(name) && !has(names, name), &more)
     }

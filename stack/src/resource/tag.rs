@@ -75,7 +75,8 @@ pub(super) async fn update(step: Step<'_>, tagging: Tagging, old: &Tags) -> Resu
     if !removed.is_empty() {
         step.edit(tagging.remove, &json!(removed)).await?;
     }
-    // An Auto Scaling group's tags have more fields than key and value, so check the `Tags` property too.
+    // An Auto Scaling group's tags have fields besides key and value, so also check whether the `Tags` property
+    // changed.
     if new != *old || step.changes("Tags") {
         step.edit(tagging.put, &pairs(&new)).await?;
     }

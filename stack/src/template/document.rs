@@ -1,6 +1,7 @@
 //! Reads the JSON or YAML of a template into JSON values, with YAML's short forms such as `!Ref` spelled out.
 //!
-//! A serde parser would not do for YAML: it turns `012345678901` and `1.10` into numbers that are spelled differently.
+//! A serde parser is unsuitable for YAML: it turns `012345678901` and `1.10` into numbers, which changes their
+//! spelling.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

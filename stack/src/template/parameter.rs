@@ -17,7 +17,7 @@ const PATTERN_SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 const PATTERNS_COST: usize = 16 << 20;
 const TEXT_COST: usize = 64;
 
-/// Bounds the time that the patterns of one template take to compile.
+/// A budget that bounds the time spent compiling the `AllowedPattern` expressions of one template.
 #[derive(Debug, Default)]
 pub struct PatternBudget {
     spent: usize,
@@ -135,8 +135,8 @@ impl PatternBudget {
     /// Compiles an `AllowedPattern`, which has Java's syntax. Returns `None` if it is too large, or uses lookaround or
     /// backreferences, which can take exponential time.
     fn compile(&mut self, pattern: &str, value: &str) -> Result<Option<Regex>, String> {
-        // Unicode mode makes no difference on ASCII text, and classes such as `\w` are a thousand times smaller without
-        // it.
+        // Unicode mode makes no difference on ASCII text, and classes such as `\w` compile to a thousandth of the size
+        // without it.
         let needs_unicode = !value.is_ascii()
             || !pattern.is_ascii()
             || [r"\p", r"\P", r"\u", r"\x"].iter().any(|it| pattern.contains(it));

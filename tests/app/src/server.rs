@@ -130,7 +130,7 @@ impl Server {
 /// Uses this much CPU time, also on a busy machine.
 #[expect(clippy::disallowed_methods, reason = "there is no tokio whose time could be another")]
 fn work(time: Duration) {
-    // A longer gap between two readings of the clock means that the thread was preempted or throttled.
+    // A gap longer than this between two readings of the clock means that the thread was preempted or throttled.
     const LONGEST_STEP: Duration = Duration::from_micros(100);
     let (mut used, mut last) = (Duration::ZERO, Instant::now());
     while used < time {

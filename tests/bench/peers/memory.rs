@@ -1,9 +1,9 @@
 //! Measures the memory of all processes on the hosts, regardless of which process started them.
 //!
-//! Swarm runs inside dockerd, and Nomad starts two processes for each task. So every system is charged the same way:
-//! with what the hosts use beyond their idle Docker daemons. Containers, their shims and their port proxies are left
-//! out, because they are the same for all. Only anonymous memory counts: the pages of binaries are shared between these
-//! hosts.
+//! Swarm runs inside dockerd, and Nomad starts two processes for each task. So every orchestrator is measured the same
+//! way: by the memory that the hosts use beyond their idle Docker daemons. Containers, their shims and their port
+//! proxies are left out, because they are the same for all orchestrators. Only anonymous memory counts: the pages of
+//! binaries are shared between these hosts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,8 +18,8 @@ use super::site::{HOSTS, Site};
 /// by the kernel.
 const EXCLUDED: [&str; 4] = ["containerd-shim", "docker-proxy", "sh", "sleep"];
 const ENGINE: [&str; 2] = ["dockerd", "containerd"];
-/// Processes with a shorter life are not counted, such as the commands that Docker runs to set up a network or a
-/// container.
+/// Processes that live for less than this time are not counted, such as the commands that Docker runs to set up a
+/// network or a container.
 const MIN_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Memory usage, summed over all hosts.

@@ -30,7 +30,7 @@ pub(super) struct Nomad {
     apis: Vec<Endpoint>,
     /// The `nsenter` process that wraps each Nomad agent.
     children: Vec<Child>,
-    /// Nomad's cgroups that the machine did not have before.
+    /// The cgroups of Nomad that did not exist on the machine before this run.
     cgroups: Vec<PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! The options that select a run's orchestrators and measurements, and their size.
+//! The options that select a benchmark run's orchestrators and measurements, and the numbers of containers and rounds.
 
 use std::num::NonZeroUsize;
 

@@ -22,10 +22,11 @@ const DEADLINE: Duration = Duration::from_secs(180);
 /// A measurement is repeated until it has taken this long, or has `MAX_ROUNDS` results.
 const BUDGET: Duration = Duration::from_secs(15);
 const MAX_ROUNDS: usize = 7;
-/// The time between rounds, in which a system removes containers and finishes its writes.
+/// The pause between measurement rounds, in which an orchestrator removes containers and finishes its writes.
 const SETTLE: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout of a write, which bounds the number in flight. Nomad accepts 100 connections from one address.
+/// The timeout of a write, which also bounds the number of writes in flight. Nomad accepts only 100 connections from
+/// one address.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Scenario<'a, S> {
@@ -137,7 +138,7 @@ impl<S: System> Scenario<'_, S> {
     /// Measures the time from cutting off a follower's host until the first and the last of its containers run
     /// elsewhere.
     async fn lose_host(&self, service: Service<'_>, round: usize) -> [i64; 2] {
-        // No system moves containers back to a host that has returned, so a later round needs a new service.
+        // No orchestrator moves containers back to a host that has returned, so each later round needs a new service.
         if round > 0 {
             self.delete(service).await;
             self.deploy(service).await;

@@ -32,7 +32,7 @@ impl Site {
         (0..HOSTS).map(|host| format!("{}:{port}", self.hosts.address(host))).collect()
     }
 
-    /// Creates a directory that is removed with the site.
+    /// Creates a directory that is removed together with the benchmark's hosts.
     pub(super) fn dir(&self, name: &str) -> Result<PathBuf> {
         let dir = self.slot.dir().join(name);
         std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;

@@ -63,7 +63,7 @@ impl Usage {
         self.controllers.iter().sum()
     }
 
-    /// Returns this usage minus what the same duration would have used at the rates of `idle`.
+    /// Returns this usage minus the usage that the rates in `idle` would add up to over the same duration.
     pub(super) fn above(&self, idle: &Self) -> Self {
         let extra = |used: f64, usual: f64| used - usual * self.seconds / idle.seconds;
         Self {

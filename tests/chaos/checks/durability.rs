@@ -18,7 +18,8 @@ use crate::violation::Check;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of names per request. Source: the limit of GetParameters and DeleteParameters.
 const BATCH: usize = 10;
-/// Each check reads all parameters from one controller, in rotation, and only this many of the newest from the others.
+/// The number of newest parameters that a check reads from every controller. Each check reads the full set from only
+/// one controller, chosen in rotation.
 const NEWEST: usize = 200;
 /// The number of parameters that are retained. Older ones are deleted after a check, so that a long run stays below the
 /// quota.

@@ -18,7 +18,7 @@ use crate::violation::Check;
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Addresses are sampled once per this many samples of the volume's writers.
+/// The number of samples of the volume's writers that are taken for each sample of the IP addresses.
 const ADDRESSES_EVERY: usize = 5;
 
 /// The background check for duplicate volume writers and addresses. It stops when it is dropped.
@@ -83,7 +83,8 @@ impl Watcher {
 // === impl Overlaps ===
 
 impl Overlaps {
-    /// Records a sample, and returns an overlap that was in every sample for the whole grace period, if any.
+    /// Records a sample of duplicate addresses. Returns a duplicate that appeared in every sample for the whole grace
+    /// period, if any.
     fn update(&mut self, now: Instant, current: impl IntoIterator<Item = Overlap>) -> Option<Overlap> {
         let since = |overlap: Overlap| {
             let since = self.0.get(&overlap).copied().unwrap_or(now);
@@ -100,8 +101,8 @@ fn writers(kernel: &Kernel) -> Vec<String> {
     // writers at the same time.
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
-    // The target of a volume move writes to a copy that is not the volume yet, so it only needs to be the sole writer
-    // on its host.
+    // The destination of a volume move writes to a copy that is not the volume yet. So that container only needs to be
+    // the sole writer on its own host.
     let hosts: Vec<usize> = containers.iter().map(|container| container.host).collect();
     let is_alone = |host: usize| hosts.iter().filter(|other| **other == host).count() == 1;
     containers.retain(|container| !is_alone(container.host) || container.label("berth.toolbox").is_none());

@@ -163,8 +163,8 @@ impl Expected {
         stale.map(|group| format!("cgroup: {group}")).collect()
     }
 
-    /// Whether this network interface is expected. Host-wide interfaces have a hyphen after `berth`, and a task's have
-    /// the start of its id.
+    /// Whether this network interface is expected. The names of host-wide interfaces have a hyphen after `berth`. The
+    /// name of a task's interface has the start of the task's id.
     fn has_link(&self, name: &str) -> bool {
         let is_own = |id: &str| id.starts_with('-') || self.tasks.iter().any(|task| task.starts_with(id));
         ["lo", "eth0", "docker0"].contains(&name) || name.strip_prefix("berth").is_some_and(is_own)

@@ -19,7 +19,7 @@ use crate::schedule::HOSTS;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum number of shop orders that must be acknowledged after the faults are healed. `LEAST_WRITES` is the
-/// minimum of writes per controller.
+/// minimum number of writes per controller.
 const LEAST_ORDERS: usize = 3;
 const LEAST_WRITES: usize = 1;
 

@@ -32,8 +32,8 @@ const START_DEADLINE: Duration = Duration::from_secs(180);
 const LAUNCHER: &str =
     r#"[ ! -e /proc/self/autogroup ] || echo $0 >/proc/self/autogroup; exec nice -n $0 env "$@""#;
 
-/// Frequent snapshots force a controller that was down to install one. The short retention keeps stopped tasks from
-/// piling up for a week.
+/// Flags for the controllers. Frequent snapshots force a controller that was down to install a snapshot. The short
+/// retention keeps stopped tasks from piling up for a week.
 const CONTROLLER_FLAGS: &str = "--snapshot-entries 300 --stopped-task-retention 5m";
 const AGENT_FLAGS: &str =
     "--cpu-units 4096 --memory-mib 4096 --image-pull-behavior prefer-cached --container-cleanup-wait 5s";
@@ -117,7 +117,7 @@ impl Cluster {
         output(apply.envs([("DB_PASSWORD", "chaos"), ("START_SECONDS", "3")])).map(drop)
     }
 
-    /// Sets how far the wall clock of Berth's processes on a host is from the machine's.
+    /// Sets the offset between the machine's wall clock and the clock that Berth's processes see on a host.
     pub(crate) fn set_clock(&self, host: usize, offset_s: i64) -> Result<()> {
         let (file, draft) = (self.clock_file(host), self.host_dir(host).join("clock.new"));
         fs::write(&draft, format!("{offset_s:+}\n"))?;

@@ -1,5 +1,5 @@
-//! Tests that neither a host's credential nor the shared agent key can act for another host. The test itself acts as
-//! the agents.
+//! Tests that a host's credential cannot act for another host, and that the shared agent key cannot either. The test
+//! itself acts as the agents.
 
 use std::time::Duration;
 
@@ -123,7 +123,8 @@ async fn a_credential_is_valid_only_for_its_own_host() {
     assert_denied(secrets(&b, &proof_b, &request).await);
     let as_own = wire::GetContainerSecretsRequest { container_instance_id: proof_b.id(), ..request.clone() };
     assert!(secrets(&b, &proof_b, &as_own).await.is_err());
-    // Other credentials are denied even when they present the instance proof (the secret in the ledger) of host `a`.
+    // Other credentials are denied even when they present the instance proof of host `a`. The proof is the secret in
+    // the agent's on-disk task ledger.
     for other in [&b, &shared, &signer(&fleet, "a", Component::Proxy)] {
         assert_denied(secrets(other, &proof_a, &request).await);
         assert_denied(open(other, &proof_a, "default").await);

@@ -1,5 +1,5 @@
-//! The cgroups that tests cause to exist: the parent of all containers of a test slot, and the cgroups that agents
-//! create for tasks.
+//! The cgroups that tests leave on the machine: the parent cgroup of all containers of a test slot (one fleet's share
+//! of the machine), and the cgroups that agents create for tasks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ const TOP: &str = "/sys/fs/cgroup";
 /// The directory in which systemd stores runtime settings of units until the next reboot.
 const SET: &str = "/run/systemd/system.control";
 
-/// Returns the parent cgroup of all containers on a slot's hosts.
+/// Returns the parent cgroup of all containers on the simulated hosts of the fleet with this slot number.
 #[must_use]
 pub fn above(slot: u8) -> String {
     format!("/berth-e2e-{slot}")
 }
 
-/// Removes a slot's parent cgroup and all its descendants.
+/// Removes the parent cgroup of the fleet with this slot number, and all its descendants.
 pub(super) fn sweep(slot: u8) {
     for tree in trees() {
         remove(&tree.join(above(slot).trim_start_matches('/')));

@@ -37,8 +37,8 @@ pub struct Daemon {
     log: PathBuf,
     ready_file: PathBuf,
     child: Option<Child>,
-    /// The server's process id if it is `child` itself. `None` on a simulated host, where `child` is the `nsenter` that
-    /// wraps the server.
+    /// The server's process id, if `child` is the server itself. `None` on a simulated host, where `child` is the
+    /// `nsenter` that wraps the server.
     pid: Option<u32>,
 }
 

@@ -43,8 +43,8 @@ pub use deploy::{HookTarget, ServiceSpec};
 pub use named::{Asked, Asking, asked};
 pub use shifted::Pair;
 
-/// Warnings that every test allows. A controller can be unresponsive for a while on two busy cores, and the controllers
-/// stop one after another at the end of a test.
+/// Warnings that every test allows. They occur because a controller can be unresponsive for a while on two busy cores,
+/// and because the controllers stop one after another at the end of a test.
 const BACKGROUND: [&str; 3] = [
     "a controller is unreachable",
     "cannot reach the leader; disconnecting agents",
@@ -90,7 +90,8 @@ struct Seat {
 /// A Berth installation for one test. Dropping it kills all its processes. A test that runs to completion calls
 /// [`Fleet::finish`].
 ///
-/// Fields are dropped in this order: processes, hosts, then the slot, which removes their leftovers.
+/// Fields are dropped in this order: processes, hosts, then the slot (the fleet's reserved directory, ports and
+/// addresses), which removes their leftovers.
 #[derive(Debug)]
 pub struct Fleet {
     controllers: Vec<Seat>,

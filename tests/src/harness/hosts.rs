@@ -1,9 +1,9 @@
 //! Simulated hosts. Each consists of a network, a mount and a PID namespace, and can have a separate Docker daemon.
 //!
-//! All hosts of a slot are connected to one switch, a bridge in a separate namespace, and the test process reaches them
-//! through one interface. A host's init process owns all its processes and mounts, so killing it simulates a power cut,
-//! and cleanup needs no list of what was started. The network namespaces are named, so a host keeps its address and its
-//! link to the switch across a power cut.
+//! All hosts of a fleet are connected to one switch, a bridge in a separate namespace, and the test process reaches
+//! them through one interface. A host's init process owns all its processes and mounts, so killing it simulates a power
+//! cut, and cleanup needs no list of what was started. The network namespaces are named, so a host keeps its address
+//! and its link to the switch across a power cut.
 
 mod network;
 
@@ -58,7 +58,7 @@ pub enum Quotas {
     Xfs,
 }
 
-/// The simulated hosts of one test slot.
+/// The simulated hosts of one test fleet.
 #[derive(Debug)]
 pub struct Hosts {
     network: Network,
@@ -77,7 +77,7 @@ struct Host {
     engine_wanted: bool,
 }
 
-/// Removes the network namespaces and cgroups that simulated hosts left behind under this slot number.
+/// Removes the network namespaces and cgroups that the simulated hosts of the fleet with this slot number left behind.
 pub fn sweep(slot: u8) {
     network::sweep(slot);
     control_groups::sweep(slot);

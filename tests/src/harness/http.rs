@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::wait::try_until;
 
 const DEADLINE: Duration = Duration::from_secs(2);
-/// The longer timeout, for servers that are starting or that make a further request before they respond.
+/// The timeout for slow requests, to servers that are starting or that make a further request before they respond.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Sends a GET request and returns the response body.

@@ -1,7 +1,7 @@
 //! Machine drivers for test fleets: the `local` driver, and an `exec` driver with simulated agents into which tests can
 //! inject faults.
 //!
-//! Machines outlive their controllers. They are killed when the test's slot is swept.
+//! Machines outlive their controllers. They are killed when the test's fleet is cleaned up.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -120,7 +120,7 @@ pub fn configure(slot: &Slot, kind: Kind, settings: &[String]) -> Result<PathBuf
     Ok(file)
 }
 
-/// Returns the `local` driver's machines in the slot directory `dir`, ordered by token.
+/// Returns the `local` driver's machines in the fleet's directory `dir`, ordered by token.
 #[must_use]
 pub fn local_machines(dir: &Path) -> Vec<LocalMachine> {
     let machine = |token: String| {
@@ -177,7 +177,7 @@ pub(super) fn sweep(dir: &Path) {
 // === impl TestDriver ===
 
 impl TestDriver {
-    /// Returns the test driver in the slot directory `dir`.
+    /// Returns the test driver in the fleet's directory `dir`.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
         Self(dir.join("driver"))

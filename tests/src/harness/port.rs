@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
-/// The ports that can be reserved: above the ports of test slots, and below the kernel's ephemeral range.
+/// The ports that can be reserved: above the fixed port ranges of test fleets, and below the kernel's ephemeral range.
 const PORTS: Range<u16> = 24_000..32_000;
 
 /// The locked files of the reserved ports. The kernel releases the locks when the process exits.
@@ -27,8 +27,8 @@ pub fn reserve() -> Result<u16> {
     for port in PORTS {
         let path = folder.join(port.to_string());
         let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
-        // Bind without `SO_REUSEADDR`, as some of the servers do. An earlier run's connections in TIME_WAIT would block
-        // those servers.
+        // Bind without `SO_REUSEADDR`, because some of the servers bind that way too. An earlier run's connections in
+        // TIME_WAIT would block those servers.
         if lock.try_lock().is_ok() && TcpSocket::new_v4()?.bind((Ipv4Addr::UNSPECIFIED, port).into()).is_ok()
         {
             LOCKS.lock().push(lock);

@@ -1,8 +1,8 @@
 //! A probe that continuously sends requests to every task of a service, and records how many respond.
 //!
-//! It stands in for a load balancer. Each round queries the API for the running tasks, then requests `/healthz` from
-//! those and from the tasks that were healthy in the previous round. The lowest number of 200 responses in any round
-//! shows whether the service stayed at or above its minimum healthy count.
+//! It stands in for a load balancer. Each polling round queries the API for the running tasks, then requests `/healthz`
+//! from those and from the tasks that were healthy in the previous round. The lowest number of 200 responses in any
+//! round shows whether the service stayed at or above its minimum healthy count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -30,11 +30,11 @@ pub struct Endpoints {
 /// The results that a [`Probe`] has recorded.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// The number of completed rounds.
+    /// The number of polling rounds that the probe has completed.
     pub rounds: usize,
-    /// The lowest number of healthy tasks in any round.
+    /// The lowest number of healthy tasks in any polling round.
     pub fewest: usize,
-    /// The highest number of healthy tasks in any round.
+    /// The highest number of healthy tasks in any polling round.
     pub most: usize,
     /// The distinct `revision=` values in the tasks' responses to `GET /`.
     pub revisions: BTreeSet<String>,

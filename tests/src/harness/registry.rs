@@ -85,7 +85,8 @@ impl Registry {
         format!("{}/{name}", self.address)
     }
 
-    /// Pushes Docker's local `image` to the registry as `name`, then removes the registry's tag from Docker again.
+    /// Pushes Docker's local `image` to the registry as `name`. Afterwards removes the local tag that was created for
+    /// the push.
     pub fn push(&self, engine: &Engine, image: &str, name: &str) -> Result<()> {
         let reference = self.reference(name);
         engine.docker(&["tag", image, &reference])?;

@@ -1,5 +1,5 @@
-//! Slots, which isolate the fleets on one machine. Each numbered slot has a directory, a range of addresses and ports,
-//! and interface names.
+//! Slots, which isolate the test fleets on one machine from each other. Each fleet takes a numbered slot, which gives
+//! it a directory, a range of addresses and ports, and interface names.
 //!
 //! A slot belongs to the process that holds the lock on its lock file, and the kernel releases the lock when that
 //! process exits. A slot directory whose lock is free was therefore left behind by a killed run, and the next run
@@ -26,15 +26,16 @@ static TURNS: Semaphore = Semaphore::const_new(PLACES);
 
 const SLOTS: u8 = 100;
 const PORTS_A_SLOT: u16 = 40;
-/// The first port of slot 0. All slot ports are below the kernel's ephemeral range, which outgoing connections and
-/// published container ports use.
+/// The first port of the port ranges that are reserved for test fleets, one range per slot. All ranges are below the
+/// kernel's ephemeral range, which outgoing connections and published container ports use.
 const FIRST_PORT: u16 = 20_000;
 const INSTANCES_FILE: &str = "container-instances";
-/// The files that list the container instances whose containers belong to a slot: one written by a fleet, and one by
-/// the demo script.
+/// The files that list the container instances whose containers must be removed after a test. A fleet writes one file,
+/// and the demo script writes the other.
 const INSTANCES_FILES: [&str; 2] = [INSTANCES_FILE, "demo/instances"];
 
-/// An exclusively locked slot for one test. Dropping it cleans up its resources on a best-effort basis.
+/// A numbered share of the machine (a directory, ports, addresses and interface names), locked exclusively for one
+/// test. Dropping it cleans up its resources on a best-effort basis.
 #[derive(Debug)]
 pub struct Slot {
     number: u8,
@@ -106,7 +107,7 @@ impl Slot {
         &self.dir
     }
 
-    /// Returns the loopback port with this index in the slot's port range.
+    /// Returns the loopback port with this index in the range that is reserved for this test.
     #[must_use]
     pub fn port(&self, index: u16) -> u16 {
         assert!(index < PORTS_A_SLOT, "a slot has {PORTS_A_SLOT} ports");

@@ -1,4 +1,4 @@
-//! The last checks before a container with persistent volumes or a lease is created or started.
+//! The final checks before creating or starting a container that has persistent volumes or needs the host's lease.
 
 use berth_model::volume::Source;
 
@@ -16,8 +16,8 @@ impl Operator {
             let failed = |why: String| {
                 format!("ResourceInitializationError: cannot use volume {}: {why}", volume.name)
             };
-            // Check this first: a volume that moved to another host is also missing here, and the error below would
-            // wrongly advise releasing it.
+            // Check whether this host's copy is outdated first. A volume that moved to another host is also missing
+            // here, and the error below would wrongly advise releasing it.
             self.volumes.check(volume).await.map_err(|error| failed(error.to_string()))?;
             if let Some(Source::Docker(name) | Source::Driver(name)) = Source::from_message(volume)
                 && volume.must_exist
@@ -32,16 +32,16 @@ impl Operator {
         Ok(())
     }
 
-    /// Fails if the task needs a lease that this host does not hold, or if a running container that the controllers
-    /// consider stopped still uses one of its volumes.
+    /// Fails if the task needs a lease and this host holds none. Also fails if one of the task's volumes is still used
+    /// by a running container, although the controllers consider that container stopped.
     pub(super) async fn check_exclusive(&self, task: &DesiredTask) -> Result<(), String> {
         if task.is_fenced && !self.lease.is_held().await {
             return Err(
                 "ResourceInitializationError: the instance holds no lease from the controllers".to_owned()
             );
         }
-        // A new lease is granted only after the current manifest, which shows whether the task was replaced in the
-        // meantime.
+        // The task may have been replaced while this host had no lease. Controllers send the current manifest before
+        // they grant a new lease, so check the manifest.
         if task.is_fenced && self.ledger.manifest().tasks.get(&task.id).is_none_or(|task| task.stopped) {
             return Err("The task was stopped before it started".to_owned());
         }

@@ -25,11 +25,11 @@ use crate::task::hooks::firelens::{Router, SOCKET_FOLDER};
 use crate::task::hooks::{resources, secrets};
 use crate::task_files::TaskFiles;
 
-/// The error for a container that needs secret files or routes logs, on a host that cannot provide files.
+/// The error when a container needs secret files or routes logs, but this host cannot mount files into containers.
 const NO_FILES: &str = "\
     ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
      container engine is remote";
-/// The error for a container that is not created because the ledger has no disk space to record it.
+/// The error when a container cannot be created because the agent's task ledger has no disk space to record it.
 const NO_ROOM: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -58,7 +58,7 @@ pub(super) struct Ports {
     pub(super) any: bool,
     /// The port bindings, if they are known without inspecting the container.
     pub(super) known: Option<Vec<ecs::NetworkBinding>>,
-    /// Whether the agent allocated host ports for the container, and may allocate others if they are in use.
+    /// Whether the agent chose the container's host ports, and so may choose different ports if these are in use.
     pub(super) may_choose_again: bool,
 }
 
@@ -438,12 +438,12 @@ async fn start(runtime: &dyn Runtime, runtime_id: &str, may_choose_again: bool) 
     match runtime.start(runtime_id).await {
         Err(Error::PortTaken(_)) => {
             runtime.remove(runtime_id).await?;
-            // Wait briefly: the conflict may be on a fixed port that is about to be released, instead of an allocated
-            // one.
+            // Wait briefly: the conflict may be on a fixed host port rather than an allocated one, and that port may be
+            // about to be released.
             tokio::time::sleep(PORT_RETRY_DELAY).await;
             Ok(Started::Removed)
         }
-        // An earlier attempt removed the container, and the runtime's response was lost.
+        // An earlier attempt already removed the container, but the runtime's response was lost.
         Err(Error::NotFound(_)) => Ok(Started::Removed),
         started => started.map(|()| Started::Runs),
     }

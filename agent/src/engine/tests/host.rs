@@ -97,7 +97,7 @@ impl Host {
         }
     }
 
-    /// Starts an engine on the ledger and containers that the previous engine left.
+    /// Starts an engine on the task ledger and containers that the previous engine left.
     pub(super) async fn start(&self) -> Running {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;

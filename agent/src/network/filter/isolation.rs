@@ -17,9 +17,9 @@ use crate::network::fleet::{End, Fleet, Group, Rule};
 use crate::network::link::TaskLink;
 use crate::network::vpc::{Listener, Reserved, Subnet};
 
-/// The name of the nftables set of task addresses in VPC subnets that this host has routes to.
+/// The name of an nftables set: the addresses of VPC tasks to which this host has routes.
 pub(super) const ROUTED: &str = "routed";
-/// The name of the nftables set of source addresses that hosts connect from.
+/// The name of an nftables set: the source addresses from which hosts connect.
 const HOSTS: &str = "hosts";
 
 /// The inputs of the VPC isolation rules for this host.
@@ -34,7 +34,7 @@ pub(super) struct Isolation {
     hosts: BTreeSet<Ipv4Addr>,
 }
 
-/// Tasks to which the same rules apply.
+/// A set of tasks to which the same VPC isolation rules apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     vpc_id: String,
@@ -100,8 +100,8 @@ impl Isolation {
             .then(|| (number, Group { ingress, egress, ..Group::default() }))
     }
 
-    /// Expands a rule's CIDR block to the tasks and load balancers of the subnets that it contains. If the block lies
-    /// within the VPC, it then matches nothing else.
+    /// Expands a rule's CIDR block to the tasks and load balancers in the subnets that the block contains. If the block
+    /// lies within the VPC, the expanded rule matches only those tasks and load balancers.
     fn ends(&self, end: &End, vpc_id: &str, is_ingress: bool) -> Vec<End> {
         let block = match end {
             End::Addresses(block) if block.prefix() > 0 => *block,

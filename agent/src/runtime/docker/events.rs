@@ -19,8 +19,8 @@ use crate::runtime::{Error, Event};
 /// The delay before reconnecting to Docker. It is short because retries on the same host are cheap, and container exits
 /// go unnoticed until then.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// How long to wait for a late `oom` event. The wait delays the exit report of containers that got SIGKILL for another
-/// reason.
+/// How long to wait for an `oom` event that arrives after a container's exit event. If the container got SIGKILL for
+/// another reason, this wait delays its exit report.
 const OOM_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 struct Reader {

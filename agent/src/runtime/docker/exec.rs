@@ -75,8 +75,8 @@ pub(super) async fn end(client: &Client, runtime_id: &str, id: &str) -> Result<(
     Ok(())
 }
 
-/// Returns the host PID of a container's main process. If Docker runs on another machine, the PID means an unrelated
-/// process here, so the process's cgroup is checked.
+/// Returns the host PID of a container's main process. Checks the process's cgroup, because if Docker runs on another
+/// machine, the same PID belongs to an unrelated process here.
 pub(super) async fn first_process(client: &Client, runtime_id: &str) -> Result<Option<u32>, Error> {
     let container = client.inspect_container(runtime_id, None).await.map_err(explain)?;
     let pid = container.state.and_then(|state| state.pid).and_then(|pid| u32::try_from(pid).ok());

@@ -35,7 +35,8 @@ pub(super) async fn stat(client: &Client, runtime_id: &str, path: &str) -> Resul
     Ok(FileKind::Other)
 }
 
-/// Reads a file or directory as a tar archive. A missing path is an error of this call, not of the stream.
+/// Reads a file or directory as a tar archive. If the path is missing, this call fails, rather than the returned
+/// stream.
 pub(super) async fn read(client: &Client, runtime_id: &str, path: &str) -> Result<Archive, Error> {
     let options = DownloadFromContainerOptionsBuilder::default().path(path).build();
     let mut archive = client.download_from_container(runtime_id, Some(options)).boxed();

@@ -213,7 +213,8 @@ impl Place {
         }
     }
 
-    /// Returns the task id in a cgroup's directory name, if the cgroup's name has this instance's prefix `start`.
+    /// Returns the task id in a cgroup's directory name. Returns `None` unless the cgroup's name begins with `start`,
+    /// this instance's prefix.
     fn task_of(&self, folder: &str, start: &str) -> Option<String> {
         let first = self.folder_name(start);
         let (before, after) = match self.parent {

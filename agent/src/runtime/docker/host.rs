@@ -90,7 +90,7 @@ fn capabilities(about: &SystemInfo, api_minor: usize) -> Vec<String> {
     let always = [
         "com.amazonaws.ecs.capability.privileged-container",
         "ecs.capability.pid-ipc-namespace-sharing",
-        // ECR pulls use the host's own credentials, as ECS does outside AWS.
+        // Pulls from Amazon ECR use the host's own credentials, as ECS does on hosts outside AWS.
         "com.amazonaws.ecs.capability.ecr-auth",
         "ecs.capability.execution-role-ecr-pull",
         "ecs.capability.efs",

@@ -71,8 +71,8 @@ pub(super) async fn pull(
     Ok(())
 }
 
-/// Pulls the image `from` and renames it to `name`. The agent's local registry endpoint detects stalled downloads, so
-/// the long unpack timeout applies throughout.
+/// Pulls the image `from` and renames it to `name`. The long timeout for unpacking applies to the whole pull, because
+/// the agent's loopback registry detects stalled downloads itself.
 pub(super) async fn pull_as(
     client: &Client,
     from: &str,
@@ -161,7 +161,7 @@ pub(super) async fn import(
 }
 
 /// Removes an image, or returns false if a container uses it. An image given by id is left in place if it still has
-/// tags, because removing it would delete tags that others created.
+/// tags, because removing it would delete tags that the agent did not create.
 pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Error> {
     if reference.starts_with(ID_PREFIX) {
         match client.inspect_image(reference).await {

@@ -167,9 +167,9 @@ impl Place {
     }
 }
 
-/// Returns the log file that follows the one with this inode, and whether the file with this inode still exists.
-/// Returns `None` if that file is the newest. The search starts at the newest file, so a concurrent rotation can repeat
-/// a file but never skip one.
+/// Finds the log file that comes after the file with this inode. Returns whether the file with this inode still exists,
+/// and the next file. Returns `None` if there is no newer file. The search starts at the newest file, so a concurrent
+/// rotation can repeat a file but never skip one.
 fn files_until(path: &Path, inode: u64) -> io::Result<Option<(bool, (File, u64))>> {
     let mut next = None;
     for number in 0.. {

@@ -15,7 +15,8 @@ pub(super) fn mode(launch: &Launch) -> String {
     match (launch.network_mode, &launch.namespaces_of) {
         (ecs::NetworkMode::Awsvpc, Some(container)) => return format!("container:{container}"),
         (ecs::NetworkMode::Host, _) => "host",
-        // An `awsvpc` container with no namespace to join gets no network, which is safer than an unintended one.
+        // An `awsvpc` container with no namespace to join gets no network. That is safer than attaching it to an
+        // unintended network.
         (ecs::NetworkMode::None | ecs::NetworkMode::Awsvpc, _) => "none",
         (ecs::NetworkMode::Bridge | ecs::NetworkMode::Unspecified, _) => "bridge",
     }
@@ -47,8 +48,8 @@ pub(super) fn port_bindings(launch: &Launch, ranges: &[Published]) -> Ports {
     ports
 }
 
-/// Returns the ports that Docker published. As in ECS, a port's IPv4 and IPv6 bindings are merged into one, and so are
-/// all ports of a range.
+/// Returns the ports that Docker published. As in ECS, a port's IPv4 and IPv6 bindings are merged into one binding. The
+/// ports of a range are also merged into one.
 pub(super) fn bindings(settings: Option<NetworkSettings>, ranges: &[Published]) -> Vec<ecs::NetworkBinding> {
     let ports = settings.and_then(|settings| settings.ports).unwrap_or_default();
     let mut bindings: Vec<_> = ports

@@ -58,7 +58,8 @@ pub(super) struct Choice<'a> {
     pub(super) dynamic: (u16, u16),
     /// The ports that are in use or reserved elsewhere.
     pub(super) taken: &'a Requirements,
-    /// Takes whether the protocol is UDP and a port, and returns true if no process on the host listens there.
+    /// Returns whether a host port is free, meaning that no process listens on it. The arguments are whether the
+    /// protocol is UDP, and the port.
     pub(super) is_free: &'a dyn Fn(bool, u16) -> bool,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Call<'a>(&'a Calls, Instant);
 // === impl Calls ===
 
 impl Calls {
-    /// Registers a call that may take `expected` when Docker is idle.
+    /// Registers a call to Docker. `expected` is how long the call may take when Docker is idle.
     pub(super) fn begin(&self, expected: Duration) -> Call<'_> {
         let deadline = Instant::now() + expected + RUNTIME_STALL;
         self.deadlines.lock().push(deadline);

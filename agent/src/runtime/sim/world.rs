@@ -235,7 +235,8 @@ impl State {
         true
     }
 
-    /// Takes the next event that is due. Otherwise returns the time of the next scheduled event, if any, as the error.
+    /// Takes the next event that is due. If none is due, returns `Err` with the time of the next scheduled event, if
+    /// there is one.
     fn due(&mut self, now_ms: i64) -> Result<Event, Option<Instant>> {
         loop {
             let Some(entry) = self.schedule.first_entry() else { return Err(None) };

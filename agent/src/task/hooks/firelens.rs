@@ -13,7 +13,7 @@ pub struct Router {
     pub configuration: String,
     /// The path of the generated configuration file in the router's container.
     pub path: &'static str,
-    /// The path in the router's container of its configuration file from S3, if it has one.
+    /// The path of the configuration file from S3 inside the log router's container, if there is such a file.
     pub external_path: Option<&'static str>,
     /// The index and name of each container whose log configuration has secret options.
     pub secrets_of: Vec<(usize, String)>,
@@ -68,8 +68,8 @@ pub(super) fn add(context: &Context<'_>, surroundings: &Surroundings<'_>, launch
     if router.name() == context.container.name() {
         return;
     }
-    // Docker can only link to a container that exists, and the router is certain to exist only for containers that
-    // depend on it.
+    // Docker can only link to a container that exists. The log router is only certain to exist already if this
+    // container depends on it.
     let order = definition.position(context.container.name()).and_then(|at| definition.order.get(at));
     let waits = order.is_some_and(|container| container.depends_on.iter().any(|edge| edge.on == on));
     let host = match reach(launch.network_mode) {

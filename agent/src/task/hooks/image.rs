@@ -24,8 +24,8 @@ use crate::runtime::{Error, Image, Runtime, image_name};
 
 mod builtin;
 
-/// How long after a failed pull the host's copy of an image is used without another attempt. This stops each task in a
-/// burst from waiting for the registry.
+/// After a failed pull, the host's copy of the image is used for this long without another pull attempt. When many
+/// tasks start together, they then do not each wait for the registry.
 const FAILURE_MEMORY: Duration = Duration::from_secs(60);
 /// How stale an image's recorded last-use time may be. This is far below the minimum age at which images are removed.
 const USE_RESOLUTION_MS: i64 = 60 * 1_000;
@@ -62,7 +62,8 @@ pub struct Images {
     state: Mutex<State>,
 }
 
-/// The source of a pull. Concurrent pulls of one reference are shared only if their origins are equal.
+/// The registry and credentials that a pull uses. Concurrent pulls of one image reference are shared only if their
+/// origins are equal.
 #[derive(PartialEq)]
 enum Origin {
     /// An external registry, with these credentials.
@@ -83,7 +84,7 @@ struct UnderWay {
 struct State {
     under_way: Vec<UnderWay>,
     failures: HashMap<String, Instant>,
-    /// The references pulled since this agent started, including images that were already on the host.
+    /// The image references pulled since this agent started, including those of images that were already on the host.
     fresh: BTreeSet<String>,
     pulled: BTreeMap<String, PulledImage>,
 }
@@ -91,7 +92,7 @@ struct State {
 // === impl Images ===
 
 impl Images {
-    /// Creates the image puller. `pulled` lists the images that the ledger records from earlier runs.
+    /// Creates the image puller. `pulled` lists the images that earlier runs of the agent pulled and recorded on disk.
     #[must_use]
     pub fn new(
         behavior: PullBehavior,
@@ -126,7 +127,8 @@ impl Images {
         self.share(reference, Origin::External(credentials.cloned()), get).await
     }
 
-    /// Waits for an in-progress pull with the same reference and origin, or else for the pull that `begin` returns.
+    /// Waits for an in-progress pull with the same reference and origin. If there is none, calls `begin` and waits for
+    /// that pull.
     async fn share<F>(
         &self,
         reference: &str,
@@ -309,8 +311,8 @@ impl Images {
     }
 
     /// Records a pull for later image cleanup. An image that was already on the host is not the agent's, and is never
-    /// cleaned up. If a tag that this agent pulled has moved, the old image is tracked by its id, or it would never be
-    /// removed.
+    /// cleaned up. If the pull moved a tag that this agent had pulled before, the previous image is tracked by its id.
+    /// Otherwise that image would never be removed.
     async fn note_pull(&self, reference: &str, before: Option<&Image>, after: &Image) {
         let now = self.clock.unix_ms();
         let image = {

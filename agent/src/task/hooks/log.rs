@@ -10,8 +10,8 @@ use crate::runtime::{Launch, label};
 /// The number and size of a container's rotated log files. A reader that falls further behind loses the oldest lines.
 const FILES: &str = "4";
 const FILE_SIZE: &str = "16m";
-/// The number of log files in blocking mode: few enough to scan them all, and enough that each rotation deletes only a
-/// small part.
+/// The number of log files in blocking mode. It is small enough for the agent to scan all files, and large enough that
+/// each rotation deletes only a small part of the log.
 const FILES_WHEN_BLOCKING: u64 = 16;
 
 /// Returns the label that stores a container's `awslogs` options, so that a restarted agent can recover them.

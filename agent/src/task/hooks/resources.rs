@@ -25,8 +25,9 @@ fn share(
     gpu_ids.iter().skip(before).take(count(container)).cloned().collect()
 }
 
-/// Returns the limits for all of a task's containers together. Returns `None` if the definition sets none, or if there
-/// is only one container, whose own limits are then equivalent. As in ECS, swap is not included.
+/// Returns the limits for all of a task's containers together. As in ECS, swap is not included. Returns `None` if the
+/// definition sets no such limits. Also returns `None` for a task with one container, because that container's own
+/// limits are equivalent.
 #[must_use]
 pub fn together(definition: &Definition) -> Option<TaskLimits> {
     let limits = TaskLimits {
@@ -48,8 +49,9 @@ fn shares(container: &ecs::ContainerDefinition) -> i64 {
     i64::from(container.cpu()).clamp(LEAST_SHARES, MOST_SHARES)
 }
 
-/// Sets a container's resource limits, which default to its task's limits. Applications read these limits to size
-/// themselves, and the runtime may be unable to enforce a task-level limit.
+/// Sets a container's resource limits, which default to its task's limits. This default matters because applications
+/// read their container's limits to size themselves, and because the runtime may be unable to enforce a task-level
+/// limit.
 pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
     let definition = &context.task.desired().definition;
     launch.cpu_shares = shares(context.container);
@@ -65,7 +67,7 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
 }
 
 /// Returns Fargate's `nofile` limit, capped at the agent's own hard limit. With nested or rootless Docker, a container
-/// that requests more does not start.
+/// does not start if it requests more than that hard limit.
 fn fargate_nofile() -> ecs::Ulimit {
     let own = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let limit =

@@ -12,7 +12,7 @@ use crate::controllers::{Client, Controllers, patiently, request};
 use crate::limits::SECRETS_TIMEOUT;
 use crate::runtime::Launch;
 
-/// The capabilities for secrets. Every agent has them, because the controllers resolve the values.
+/// The ECS capabilities for secrets. Every agent has them, because the controllers resolve the values.
 pub const CAPABILITIES: [&str; 6] = [
     "ecs.capability.secrets.asm.environment-variables",
     "ecs.capability.secrets.ssm.environment-variables",

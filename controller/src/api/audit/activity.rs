@@ -18,7 +18,8 @@ use crate::store::audit::{ALLOWED, Activity, DAY, NOT_ALLOWED};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The (principal, action, resource) combinations that were already stored in the current periods.
+/// The (principal, action, resource) combinations that were already stored in the current period. Allowed and
+/// disallowed actions have separate periods.
 pub(super) struct Activities {
     allowed: Period,
     not_allowed: Period,

@@ -53,7 +53,7 @@ pub(super) struct Failure {
     code: String,
     message: String,
     is_denial: bool,
-    /// Whether the message is known not to quote a value that the record hides.
+    /// Whether the error message is known not to quote any value that the audit record redacts.
     is_safe: bool,
 }
 
@@ -166,13 +166,13 @@ impl Call {
                 .is_some_and(|failure| failure.is_denial || self.has_check(Verdict::Denied))
     }
 
-    /// Returns whether the call failed in a way that a caller without permissions can cause. Recording such calls is
-    /// rate-limited.
+    /// Returns whether the call failed with an error that even a caller without permissions can provoke. Recording such
+    /// calls is rate-limited.
     pub(super) fn is_rejected(&self) -> bool {
         self.failure.is_some() && (self.is_denial() || !self.has_check(Verdict::Allowed))
     }
 
-    /// Returns whether the call can be an audit event, as far as that is known without decoding its request.
+    /// Returns whether the call may be an audit event, judging without decoding its request.
     pub(super) fn may_be_event(&self) -> bool {
         self.is_denial() || self.operation().is_none_or(|operation| operation.kind.may_be_event())
     }
@@ -318,8 +318,8 @@ impl Call {
     }
 }
 
-/// Returns whether a request is exempt from auditing: it neither decrypts nor changes anything, although its operation
-/// can.
+/// Returns whether a request is exempt from auditing. This applies if its operation can decrypt or change data, but
+/// this particular request does not.
 fn is_exempt((operation, request): (&Operation, &DynamicMessage)) -> bool {
     match operation.kind {
         Kind::ParameterRead => {

@@ -1,4 +1,4 @@
-//! Classifies which API operations are audit events. An operation that no rule here matches is recorded as a change.
+//! Classifies which API operations are audit events. If no rule here matches an operation, it is recorded as a change.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallRecord(Arc<Mutex<Vec<Noted>>>);
 
-/// An authorisation check, with the role whose permissions were checked if they were not the caller's.
+/// An authorisation check. If it checked a role's permissions instead of the caller's, it also names that role.
 pub(crate) type Noted = (Option<String>, Checked);
 
-/// One action on one resource that authorisation evaluated.
+/// One action on one resource, as evaluated by an authorisation check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checked {
     /// The action, such as `ecs:RunTask`.

@@ -16,7 +16,7 @@ use super::operation::{is_secret, option};
 /// The placeholder that CloudTrail writes in place of a redacted value.
 pub(super) const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
 
-/// The last words of the names of fields that hold identifiers.
+/// A field holds an identifier if its name ends in one of these words.
 const IDENTIFIERS: [&str; 6] = ["arn", "arns", "id", "ids", "name", "names"];
 /// Identifier fields that are hidden because some users treat them as passwords.
 const CONFIDENTIAL: [&str; 1] = ["external_id"];
@@ -36,8 +36,8 @@ const SHOWN: &str = "\
     cidr_block cidr_ipv4 destination_cidr_block destination_ipv6_cidr_block ipv6_cidr_block public_ip rule_action \
     adjustment_type default_version instance_type recurrence source_version time_zone versions";
 
-/// The nesting depth to which identifiers are taken from a response: its own fields, and the fields of the objects that
-/// it returns.
+/// How many levels of a response are searched for identifiers: the response's own fields, and the fields of the objects
+/// in it.
 const RESPONSE_DEPTH: usize = 2;
 /// The maximum length of a top-level value that [`bounded`] retains when it shortens a record.
 const SHORT_BYTES: usize = 256;

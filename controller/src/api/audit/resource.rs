@@ -59,13 +59,14 @@ pub(super) fn pattern(resource: &str) -> String {
             resource.rfind(':')
         }
         Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
-        // Use the key's prefix, because assets are named by their hashes, and a state file comes with a lock file.
+        // Generalise an S3 object key to its prefix. Deployment assets are named by their hashes, and a state file
+        // comes with a lock file, so one exact key would not be enough.
         Some(("s3", _)) => resource.rfind('/'),
         Some(("logs", _)) => resource.find(":log-stream:").map(|at| at + ":log-stream".len()),
         _ => None,
     };
     let mut pattern = String::new();
-    // Escape wildcards, so that a caller that names `*` cannot widen the policy that is suggested for it.
+    // Escape wildcards. Otherwise a caller could widen its suggested policy by naming the resource `*`.
     for char in stem.map_or(resource, |last| &resource[..=last]).chars() {
         match char {
             '*' | '?' | '$' => pattern.extend(['$', '{', char, '}']),

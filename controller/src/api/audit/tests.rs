@@ -161,7 +161,7 @@ fn an_exec_shows_its_program_and_not_its_arguments() {
     }
 }
 
-/// Runs `test` while a trail's writer task is running.
+/// Runs `test` while the audit trail's writer task is running.
 async fn with_trail(test: impl AsyncFnOnce(&Trail, &Archive)) {
     let archive = Arc::new(Archive::default());
     let shared: Arc<dyn LogArchive> = archive.clone();

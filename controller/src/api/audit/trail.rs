@@ -77,7 +77,7 @@ struct Writer {
 // === impl Trail ===
 
 impl Trail {
-    /// A trail that writes to `archive` while [`Self::run`] runs.
+    /// Creates an audit trail that writes to `archive` while [`Self::run`] runs.
     pub fn new(archive: Option<Arc<dyn LogArchive>>, scope: Scope, clock: Clock, entropy: Entropy) -> Self {
         // Build the operation table in advance, so that the first call does not wait for it.
         let _ = operation::all();
@@ -109,7 +109,7 @@ impl Trail {
         }
     }
 
-    /// Returns after an attempt to store everything that is queued, or after a timeout.
+    /// Waits for one attempt to store all queued audit events, or until a timeout.
     pub async fn flush(&self) {
         if self.0.archive.is_some() {
             let (sender, flushed) = oneshot::channel();
@@ -174,7 +174,7 @@ impl Trail {
         self.observe(call, || None);
     }
 
-    /// Records the authorisation checks of a finished call as activity, and queues the call if it may be an audit
+    /// Records which actions and resources a finished call was checked for. Also queues the call if it may be an audit
     /// event.
     pub(super) fn observe(&self, mut call: Call, request: impl FnOnce() -> Option<Bytes>) {
         if self.0.archive.is_none() {
@@ -239,8 +239,8 @@ fn claimed(key: Option<&str>) -> Option<String> {
 // === impl Writer ===
 
 impl Writer {
-    /// Writes the queued events. New records go before retries, so that even without a quorum they reach the available
-    /// disks.
+    /// Writes the queued audit events. New records go before retries, so that they reach the available disks even
+    /// without a quorum.
     async fn write(&mut self) {
         let Queue { mut calls, mut activities, flushes, .. } =
             std::mem::take(&mut *self.trail.0.queue.lock());

@@ -12,13 +12,16 @@ const PEERS: &str = "/berth.peer.v1.Peers/";
 /// The blob service between controllers. Its handlers rely on this module to check the caller.
 const BLOBS: &str = "/berth.blob.v1.";
 const AGENTS: &str = "/berth.agent.v1.";
-/// The proxy service. Agent credentials may call it too, because early proxies used the identity of their host's agent.
+/// The gRPC service for proxies. Agent credentials may call it too, because early versions of the proxy used the
+/// identity of their host's agent.
 const PROXIES: &str = "/berth.traffic.v1.";
 
-/// Needs no access key: the caller presents a token from an identity provider.
+/// The path of `AssumeRoleWithWebIdentity`. It needs no access key, because the caller presents a token from an
+/// identity provider.
 const WEB_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/AssumeRoleWithWebIdentity";
 
-/// Needs no access key: the confirmation token in the request authenticates the caller.
+/// The path of `ConfirmSubscription`. It needs no access key, because the confirmation token in the request
+/// authenticates the caller.
 const CONFIRM_SUBSCRIPTION: &str = "/berth.sns.v1.Topics/ConfirmSubscription";
 /// The path at which the AWS endpoint serves SNS's `ConfirmSubscription` as a link.
 pub(crate) const CONFIRMATION_PATH: &str = "/sns/confirm";
@@ -94,7 +97,7 @@ mod tests {
 
     #[test]
     fn each_role_can_call_only_its_own_methods() {
-        // Columns: the path, and whether it is allowed for users and tasks, for agents, and for peers.
+        // Columns: the path, then whether it is allowed for users and tasks, for agents, and for other controllers.
         let rows = [
             ("/berth.ecs.v1.Tasks/RunTask", true, false, false),
             ("/berth.ecs.v1.ContainerInstances/RegisterContainerInstance", true, true, false),

@@ -1,6 +1,6 @@
-//! Grants for Session Manager sessions. A grant is a token that records which principal may run which command, and the
-//! client presents it on the data channel. It is encrypted with the key that all controllers share, so any controller
-//! can accept it. It becomes invalid with the credential that it was issued for.
+//! Grants for Session Manager sessions. A grant is a token that records which principal may run which command. The
+//! client presents it on the data channel. The grant is encrypted with the key that all controllers share, so any
+//! controller can accept it. A grant becomes invalid when the credential that it was issued for does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -184,8 +184,8 @@ impl Sessions {
         Some(Held { sessions: self.clone(), id: id.to_owned(), end, returns })
     }
 
-    /// Passes a client's new connection to its session. Returns the connection as the error if this controller does not
-    /// serve the session.
+    /// Passes a client's new connection to its session. If this controller does not serve the session, returns the
+    /// connection in `Err`.
     pub(crate) async fn resume(&self, id: &str, line: Line) -> Result<(), Line> {
         let returns = self.0.lock().get(id).map(|known| known.returns.clone());
         let Some(returns) = returns else { return Err(line) };

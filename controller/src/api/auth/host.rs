@@ -26,7 +26,7 @@ use crate::error::Unavailable;
 use crate::keyring::{HostCredential, Keyring};
 use crate::region::Chosen;
 
-/// Needs no access key: the join token in the request authenticates the caller.
+/// This method needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";
 /// Only agents and proxies may call this method.
 pub(super) const REFRESH: &str = "/berth.host.v1.HostCredentials/RefreshHostCredential";
@@ -55,12 +55,12 @@ pub(in crate::api) async fn confine(
 // === impl Authenticator ===
 
 impl Authenticator {
-    /// The keys of the identity file.
+    /// Returns the keys in the controller's identity file.
     pub(crate) fn keyring(&self) -> &Keyring {
         &self.keyring
     }
 
-    /// The sealing keys of the identity file.
+    /// Returns the keys in the controller's identity file that encrypt secrets.
     pub(crate) fn sealing_key(&self) -> &SealingKey {
         &self.sealing_key
     }
@@ -133,8 +133,8 @@ impl Authenticator {
 // === impl Handlers ===
 
 impl Handlers {
-    /// Returns a filter that rejects a change to an instance if the caller is an agent and the instance belongs to
-    /// another credential.
+    /// Returns a filter for changes to a container instance. The filter rejects a change if the caller is an agent and
+    /// the instance belongs to another credential.
     pub(crate) fn own_instance<Q>(
         &self,
         request: &tonic::Request<Q>,

@@ -6,7 +6,7 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
 use tower::util::MapRequestLayer;
 
-/// Adds the layer that marks requests from a loopback address.
+/// Adds the middleware that flags requests from a loopback address, so that IAM policies treat them as encrypted.
 pub(crate) fn trust(routes: Routes) -> Routes {
     Routes::from(routes.into_axum_router().layer(MapRequestLayer::new(mark)))
 }

@@ -20,8 +20,8 @@ use crate::api::error::{Error, Unauthenticated};
 /// The authenticated caller of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    /// The caller's access key, or the key that created its session. For a session without a key, this is the ARN of
-    /// its role.
+    /// The id of the caller's access key, or of the key that created the caller's session. If no key created the
+    /// session, this is the ARN of the session's role.
     pub access_key_id: Arc<str>,
     /// The credential type. An assumed-role session is always a `User`, regardless of who assumed the role.
     pub role: Role,

@@ -8,10 +8,11 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// Seals and unseals secrets, with the keys of all generations in the identity file.
+/// Encrypts and decrypts secrets, with the keys of all generations in the identity file.
 pub struct SealingKey {
     current: LessSafeKey,
-    /// The next key of a prepared rotation, and a function that returns whether the rotation has started.
+    /// The encryption key that a prepared key rotation will switch to, and a function that returns whether the rotation
+    /// has started.
     next: Option<(LessSafeKey, Box<dyn Fn() -> bool + Send + Sync>)>,
     retired: Vec<LessSafeKey>,
 }
@@ -23,12 +24,13 @@ pub struct NotASealingKey;
 // === impl SealingKey ===
 
 impl SealingKey {
-    /// Parses a single key, in the format of an identity's `sealing_key_hex`.
+    /// Parses a single encryption key, in the format of the identity file's `sealing_key_hex`.
     pub fn from_hex(digits: &str) -> Result<Self, NotASealingKey> {
         Ok(Self { current: parse(digits)?, next: None, retired: Vec::new() })
     }
 
-    /// Loads all sealing keys of an identity. New values are sealed with the key generation that is current in `view`.
+    /// Loads all encryption keys of an identity file. New values are encrypted with the key generation that is current
+    /// in `view`.
     pub fn of(
         identity: &ClusterIdentity,
         view: impl Fn() -> View + Send + Sync + 'static,
@@ -53,8 +55,8 @@ impl SealingKey {
     /// Encrypts a secret. The access key id is the associated data, so a ciphertext that is copied to another access
     /// key cannot be decrypted.
     ///
-    /// The nonce is random and is stored before the ciphertext. Few enough secrets are sealed in the life of an
-    /// installation that 96 random bits do not repeat.
+    /// The nonce is random and is stored before the ciphertext. An installation encrypts so few secrets in its lifetime
+    /// that 96 random bits do not repeat.
     pub fn seal(&self, access_key_id: &str, secret: &str, entropy: &Entropy) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         entropy.fill(&mut nonce);
@@ -66,7 +68,7 @@ impl SealingKey {
         [nonce.as_slice(), &sealed].concat()
     }
 
-    /// Decrypts the output of [`Self::seal`]. Returns `None` if it was sealed with another key or for another access
+    /// Decrypts the output of [`Self::seal`]. Returns `None` if it was encrypted with another key or for another access
     /// key, or was modified.
     ///
     /// Retired keys are not tried, so use this function for tokens that a caller presents.
@@ -75,13 +77,13 @@ impl SealingKey {
         next.chain([&self.current]).find_map(|key| open(key, access_key_id, sealed))
     }
 
-    /// Decrypts a value from the state. After a restore it may be sealed with a retired key.
+    /// Decrypts a value from the state. After a restore from a backup, the value may be encrypted with a retired key.
     pub fn unseal_stored(&self, subject: &str, sealed: &[u8]) -> Option<String> {
         self.unseal(subject, sealed)
             .or_else(|| self.retired.iter().find_map(|key| open(key, subject, sealed)))
     }
 
-    /// Returns whether a value is sealed with the active key, which is used for new values.
+    /// Returns whether a value is encrypted with the active key, which is used for new values.
     pub(crate) fn is_current(&self, subject: &str, sealed: &[u8]) -> bool {
         open(self.active(), subject, sealed).is_some()
     }

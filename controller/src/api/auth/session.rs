@@ -31,8 +31,8 @@ pub(crate) struct Assumed {
     pub(crate) role_id: Option<String>,
     /// The session name that the caller chose.
     pub(crate) session: String,
-    /// Whether the session is limited to the permissions in policies, even if the role has no policy or is in audit
-    /// mode.
+    /// Whether the session has only the permissions that policies grant. This holds even if the role has no policy or
+    /// is in audit mode.
     #[serde(default)]
     pub(crate) is_restricted: bool,
     /// Whether one of the controller's own services assumed the role. No token is issued for these sessions.
@@ -54,13 +54,15 @@ pub(crate) struct Assumed {
     pub(crate) source_identity: Option<String>,
 }
 
-/// The identity and the expiry time of temporary credentials. Tokens issued by earlier versions must stay readable.
+/// The identity and the expiry time of temporary credentials. Tokens issued by earlier Berth releases must stay
+/// readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claims {
-    /// The id of the access key that created the credentials. They become invalid with it. Empty for a task or a web
-    /// identity.
+    /// The id of the access key that created the credentials. Revoking that key invalidates them. Empty for a task or a
+    /// web identity.
     pub(crate) parent: String,
-    /// The task whose stop invalidates the credentials. They act as this task unless a role is assumed.
+    /// The task that the credentials belong to. They become invalid when the task stops, and act as the task unless a
+    /// role is assumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) task: Option<TaskRole>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

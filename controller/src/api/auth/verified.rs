@@ -1,6 +1,6 @@
 //! A cache of recently verified tokens. Clients reuse one token for many calls.
 //!
-//! Each entry is bound to the sealed secret that the token was verified with, so replacing or removing a key takes
+//! Each entry is bound to the encrypted secret that the token was verified with, so replacing or removing a key takes
 //! effect immediately.
 
 use std::collections::HashMap;

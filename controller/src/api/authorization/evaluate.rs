@@ -54,11 +54,11 @@ pub(super) struct Identity<'a> {
     pub(super) role_arn: Option<String>,
     pub(super) policies: Policies<'a>,
     pub(super) context: Context,
-    /// Whether the identity has the default rights, because its role has no policy.
+    /// Whether the identity has the default rights, which a role gets if it has no policy.
     pub(super) is_unrestricted: bool,
     pub(super) is_audited: bool,
-    /// Whether this is the service role of a stack, rule or schedule. Service roles may pass the task roles without
-    /// policies that CDK and Terraform create.
+    /// Whether this is the service role of a stack, rule or schedule. CDK and Terraform create task roles that have no
+    /// policies, and a service role may pass those to tasks.
     pub(super) is_service: bool,
     /// The ARN of the task's cluster, if the identity is a task.
     pub(super) home: Option<String>,
@@ -89,7 +89,7 @@ pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
     list.into_iter().filter_map(|need| identity.check(need)).collect()
 }
 
-/// Returns whether the principal has full access: an administrator's key, or an assumed-role session whose role's
+/// Returns whether the principal has full access. An administrator's key has it, and so does a session of a role whose
 /// policies are not enforced.
 pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &Installation) -> bool {
     principal.role == Role::Admin
@@ -216,8 +216,8 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// Denies everything to a task if its role's policies are enforced and the role's trust policy does not let ECS
-    /// assume it.
+    /// Denies everything to a task if the trust policy of its role does not let ECS assume the role. This applies only
+    /// if the role's policies are enforced.
     pub(super) fn require_trust(&mut self, name: &str, task_arn: &str) {
         let Some(role) = self.deployment.role(name).filter(|_| !self.is_unrestricted) else { return };
         if !trusts_service(role, TASKS, task_arn, self.deployment) {

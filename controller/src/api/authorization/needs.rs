@@ -10,7 +10,7 @@ use super::resources;
 use crate::api::auth::Principal;
 use crate::limits::AUTHORIZATION_CHECKS;
 
-/// Collects the permissions that a request needs, while the operation's declaration runs.
+/// Collects the permissions that a request needs. The operation's permission declaration adds them.
 pub(crate) struct Needs<'a> {
     /// The state of the request's region.
     pub(crate) view: &'a RegionView,
@@ -20,7 +20,8 @@ pub(crate) struct Needs<'a> {
     /// The IAM action that authorised the Session Manager session, if such a session makes this call.
     pub(crate) granted_by: Option<&'a str>,
     action: &'a str,
-    /// Whether the declaration has covered the operation's own action. If not, that action is required on `*`.
+    /// Whether the permission declaration has dealt with the operation's own IAM action. If not, that action is
+    /// required on the resource `*`.
     has_own: bool,
     pub(super) keys: Vec<(String, Vec<String>)>,
     list: Vec<Need>,

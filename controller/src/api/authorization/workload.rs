@@ -168,8 +168,8 @@ impl Needs<'_> {
         self.confine(workload);
     }
 
-    /// Prevents privilege escalation by a task whose role has no policy: the workload that it runs must not have roles,
-    /// secrets or host access that the task itself lacks.
+    /// Prevents privilege escalation by a task whose role has no policy. Such a task may run a workload only if it
+    /// already has the workload's roles, secrets and host access.
     pub(crate) fn confine(&mut self, workload: Workload<'_>) {
         let Some(caller) = &self.principal.task else { return };
         let (view, deployment) = (self.view, self.deployment);

@@ -8,9 +8,9 @@ use prost_reflect::{FieldDescriptor, MessageDescriptor};
 
 use crate::api::descriptors::POOL;
 
-/// Packages that only Berth's own processes call. Their messages are limited elsewhere.
+/// The protobuf packages that only Berth's own processes call. The size of their messages is limited elsewhere.
 const INTERNAL: [&str; 4] = ["agent", "blob", "peer", "traffic"];
-/// Pagination tokens are exempt, because Berth generates them and they may be longer than AWS's.
+/// Pagination tokens are exempt from the length limits, because Berth generates them and they may be longer than AWS's.
 const EXEMPT: [&str; 2] = ["Marker", "NextToken"];
 
 pub(super) static TABLE: LazyLock<Table> = LazyLock::new(Table::build);

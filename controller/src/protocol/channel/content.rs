@@ -91,8 +91,8 @@ pub(super) struct Closed<'a> {
     pub(super) output: &'a str,
 }
 
-/// The SSM Agent version that is reported for terminals. With later versions, clients expect features that Berth does
-/// not implement.
+/// The SSM Agent version that is reported for terminals. If a later SSM Agent version were reported, clients would
+/// expect features that Berth does not implement.
 const AGENT_VERSION: &str = "3.0.0.0";
 
 /// The SSM Agent version that is reported for port forwarding. From this version on, clients multiplex connections over

@@ -1,8 +1,8 @@
 //! Multiplexed port forwarding: many connections to one port of a container share a data channel, and each has a
 //! separate exec stream (conduit).
 //!
-//! To the session, this looks like a single byte stream. A connection that does not read its input blocks the client's
-//! input to all connections, because they share one stream. It does not block their output.
+//! The session sees all connections as a single byte stream. A connection that does not read its input therefore blocks
+//! the client's input to all connections. It does not block their output.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::frames::{self, Frame, Frames};
 use crate::conduit::{Outputs, over};
 use crate::limits::{CHANNEL_CONNECTIONS, CONDUIT_CHUNKS_IN_FLIGHT};
 
-/// Opens the connection with the given id. It takes the connection's input, and returns its output.
+/// A function that opens the connection with the given id. It takes the connection's input, and returns its output.
 pub(super) type Dial =
     Box<dyn Fn(u32, mpsc::Receiver<ConduitRequest>) -> BoxFuture<'static, Result<Outputs, Status>> + Send>;
 

@@ -74,8 +74,8 @@ enum Stage {
     /// Waiting for the client's response to the handshake, which was sent at this time.
     Handshake(Instant),
     Running(Outputs),
-    /// The session is ending, with this reason and since this time. The reason is sent once the client has acknowledged
-    /// all output.
+    /// The session is ending. Holds the reason and the time when it began to end. The reason is sent once the client
+    /// has acknowledged all output.
     Ending(String, Instant),
 }
 
@@ -177,7 +177,7 @@ impl Running {
             Some(line) = self.session.held.returns.recv() => Event::Return(line),
             // Cancel-safe: a message that is half-read stays in the stream's buffer.
             output = printed(&mut self.stage), if may_print => Event::Output(output),
-            // Cancel-safe: the reserved slot is released.
+            // Cancel-safe: any capacity that was reserved in the channel is released.
             _ = self.session.inputs.reserve(), if has_waiting => Event::Room,
             // Cancel-safe: a cancellation token stays cancelled.
             () = self.session.held.end.cancelled(), if !matches!(self.stage, Stage::Ending(..)) => Event::Terminated,

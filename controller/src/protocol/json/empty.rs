@@ -10,8 +10,8 @@ use super::super::schema::{Index, Many, Schema, Shape};
 /// The protobuf field number of `empty_fields`.
 pub(in crate::protocol) const FIELD: u32 = 1_099;
 
-/// Returns space-separated JSON pointers to the nested empty lists and maps of `document` that a response would
-/// otherwise omit.
+/// Finds the nested empty lists and maps of `document` that a response would omit, and returns space-separated JSON
+/// pointers to them.
 pub(super) fn find(schema: &Schema, message: Index, document: &Value) -> String {
     let mut found = Vec::new();
     collect(schema, message, document, "", &mut found);

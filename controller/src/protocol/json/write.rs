@@ -1,6 +1,6 @@
 //! Transcodes protobuf bytes to JSON, in one pass and in the order of field numbers.
 //!
-//! The bytes come from our own encoder, which writes the values of a list consecutively.
+//! The bytes come from Berth's own encoder, which writes the values of a list consecutively.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -145,7 +145,7 @@ impl Writer {
         self.single(&member.shape, rest, out, |out| object.next(member, out))
     }
 
-    /// Writes one value, after calling `begin` to write its prefix. An enum value that this build does not know is
+    /// Writes one value, after calling `begin` to write its prefix. An enum value that is not in this build's schema is
     /// omitted.
     fn single(
         &self,

@@ -1,5 +1,5 @@
 //! Meters the raw body of an S3 request. s3s buffers XML bodies and each aws-chunked chunk in memory, so this module
-//! limits the bytes that s3s has read but not passed on, and how long a body may be idle.
+//! limits the bytes that s3s has read but not passed on. It also limits how long a body may be idle.
 
 use std::io;
 use std::pin::Pin;

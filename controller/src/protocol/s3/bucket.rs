@@ -11,8 +11,7 @@ use super::{Exchange, convert, error};
 /// The region whose location constraint is empty.
 const FIRST_REGION: &str = "us-east-1";
 
-/// Defines S3 operations that read a bucket setting that Berth does not have, and so return an empty document or an
-/// error.
+/// Defines the S3 operations that read bucket settings which Berth lacks. Each returns an empty document or an error.
 macro_rules! unset {
     ($($function:ident($input:ident, $setting:literal) -> $output:ident = $result:expr;)+) => {
         $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {

@@ -13,7 +13,7 @@ use super::{Exchange, error};
 pub(super) use crate::services::s3::{ALGORITHMS, HEADERS};
 use crate::services::s3::{Incoming, Transfer};
 
-/// The version id of every object, as in a bucket of S3 that never had versioning.
+/// The version id of every object. Amazon S3 uses the same id in a bucket that never had versioning.
 pub(super) const VERSION: &str = "null";
 
 /// Sets one checksum on an XML element that has a field for each checksum algorithm.

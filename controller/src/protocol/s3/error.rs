@@ -75,7 +75,7 @@ pub(super) fn response(error: S3Error) -> Response {
 }
 
 /// Returns the `MethodNotAllowed` response for the S3 Control API, which has S3's signing name but another error
-/// format. Terraform tries S3 Control for tags, and falls back to S3's own calls after this code.
+/// format. Terraform tries S3 Control for tags, and falls back to S3's own calls when it gets this error.
 pub(super) fn control_api() -> Response {
     let body = "<ErrorResponse><Error><Code>MethodNotAllowed</Code>\
                 <Message>S3 Control is not supported.</Message></Error></ErrorResponse>";

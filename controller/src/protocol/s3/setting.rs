@@ -5,8 +5,8 @@ use s3s::{S3Result, dto};
 
 use super::{Exchange, convert, error};
 
-/// The minimum object size for lifecycle transitions, which Terraform waits to read back. It has no effect, because
-/// Berth has no transitions.
+/// The minimum object size for lifecycle transitions. Terraform waits until it can read this value back. The value has
+/// no effect, because Berth has no transitions.
 const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
 
 /// Defines operations that delete a setting.

@@ -46,8 +46,8 @@ pub(super) async fn start_with<L: Log>(
     let stopping = CancellationToken::new();
     let bounded = Bounded::new(clock);
     let clock = bounded.clock();
-    // Raft's calls are signed with the bounded clock, so that they survive a jump of the host's clock. Comparison calls
-    // are signed with the host's clock, to find out whether that clock is right.
+    // Raft's calls are signed with the clock that filters out jumps, so that they survive a jump of the host's clock.
+    // Calls that compare clocks are signed with the host's clock, to find out whether that clock is right.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let commits = Commits::default();

@@ -1,4 +1,5 @@
-//! Estimates the size of ranges of the log, with one mark per mebibyte instead of a size for every entry.
+//! Estimates the size of ranges of the Raft log. It records one log index per mebibyte, instead of a size for every
+//! entry.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,7 @@ struct Mark {
     total: u64,
 }
 
-/// The distance between marks. A log of the largest allowed size has a few hundred marks.
+/// The number of log bytes between two recorded indexes. A log of the largest allowed size has a few hundred of them.
 const STEP_BYTES: u64 = 1 << 20;
 
 // === impl Footprint ===
@@ -41,7 +42,7 @@ impl Footprint {
 
     /// Records that the entries up to `upto` were purged.
     pub(super) fn purge(&mut self, upto: u64) {
-        // The newest mark within the purged range stays, as the base to count from.
+        // Keep the newest recorded index within the purged range, as the base to count bytes from.
         while self.marks.get(1).is_some_and(|mark| mark.index <= upto) {
             self.marks.pop_front();
         }

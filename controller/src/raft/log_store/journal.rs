@@ -97,8 +97,8 @@ impl Journal {
     }
 }
 
-/// Extends the file with zeros. Syncing a block that was written before needs no metadata update, unlike a block that
-/// is only allocated.
+/// Extends the file with zeros. A block that was written before can be synced without a metadata update, whereas a
+/// block that is only allocated needs one.
 fn fill(file: &File) -> io::Result<()> {
     const PAGE: usize = 4 << 10;
     (file.metadata()?.len()..BYTES).step_by(PAGE).try_for_each(|at| file.write_all_at(&[0; PAGE], at))?;

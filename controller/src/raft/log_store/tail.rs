@@ -133,7 +133,7 @@ impl Tail {
 }
 
 /// Returns the log id with the higher index. Terms are ignored, because a purged entry may be ahead of every stored
-/// entry whatever their terms.
+/// entry, regardless of their terms.
 fn newest(one: Option<LogId>, other: Option<LogId>) -> Option<LogId> {
     if other.map(|id| id.index) >= one.map(|id| id.index) { other } else { one }
 }

@@ -146,7 +146,8 @@ async fn a_partially_written_entry_is_dropped() {
     assert_eq!(indexes(&store.try_get_log_entries(..).await.unwrap()), [0, 1, 2, 3]);
 }
 
-/// This happens when sled drops everything after an unreadable record, or when the disk is restored from an older copy.
+/// A log becomes too short when sled drops everything after an unreadable record, or when the disk is restored from an
+/// older copy.
 #[tokio::test]
 async fn a_log_shorter_than_its_watermark_is_rejected() {
     let dir = tempfile::tempdir().unwrap();

@@ -71,7 +71,7 @@ struct Thread {
     failed: Option<String>,
 }
 
-/// How long, and for how many bytes, a free space check stays valid for the next write. Both are well within the margin
+/// The time and the number of written bytes after which free space is checked again. Both are well within the margin
 /// that the check leaves.
 const ROOM_LASTS: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
 
@@ -133,12 +133,12 @@ impl Writer {
         self.start(change).await.map_err(|_dropped| io::Error::other(STOPPED))?
     }
 
-    /// Returns the most recently recorded commit hint.
+    /// Returns the last known commit index.
     pub(super) fn committed(&self) -> Option<LogId> {
         *self.committed.lock()
     }
 
-    /// Records the commit hint in memory, without waiting. The next write persists it.
+    /// Records the last known commit index in memory, without waiting. The next write persists it.
     pub(super) fn note(&self, committed: Option<LogId>) {
         *self.committed.lock() = committed;
     }
@@ -153,7 +153,7 @@ impl Thread {
             waiting.extend(self.writes.try_iter());
             self.commit(waiting);
         }
-        // Sync sled on exit. The journal already makes the data durable, but an older release reads only sled.
+        // Sync sled on exit. The journal already makes the data durable, but an older Berth release reads only sled.
         if !self.journal.is_empty() {
             self.attempt(Self::begin_journal);
         }

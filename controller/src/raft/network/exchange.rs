@@ -25,7 +25,7 @@ pub(super) struct Calls {
     free: Vec<Open>,
     /// The number of streams that are in use or being opened.
     taken: usize,
-    /// Whether the peer runs an older release that does not support these streams.
+    /// Whether the peer runs an older Berth release that does not support AppendEntries streams.
     is_unknown: bool,
 }
 

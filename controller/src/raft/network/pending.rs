@@ -44,8 +44,8 @@ impl Entries {
         Some(Self { vote: request.vote, before: request.prev_log_id, last })
     }
 
-    /// Adapts the response to these entries to the retried request `asked`. If that request has more entries, success
-    /// becomes partial success.
+    /// Converts the response to the original request into a response to the retried request `asked`. If `asked` has
+    /// more entries than the original, success becomes partial success.
     pub(super) fn answer(
         &self,
         answer: AppendEntriesResponse<ControllerId>,

@@ -9,7 +9,7 @@ use super::PeerService;
 // === impl PeerService ===
 
 impl PeerService {
-    /// Accepts a token that is valid by any of `clocks`.
+    /// Checks the request's token, which must be valid at the time of at least one of `clocks`.
     pub(super) fn authenticate<T>(&self, request: &Request<T>, clocks: &[&Clock]) -> Result<(), Status> {
         let token = token::bearer(request.metadata()).map_err(|error| unauthenticated(&error))?;
         let id = token::access_key_id(token).map_err(|error| unauthenticated(&error))?;

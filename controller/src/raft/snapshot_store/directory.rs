@@ -115,8 +115,8 @@ impl Directory {
         Ok((file.map_err(SnapshotError::io("create"))?, Temporary::new(path)))
     }
 
-    /// Syncs a complete snapshot file, makes it the current snapshot, and deletes the previous one. If the current
-    /// snapshot is newer, because it was received while this one was built, it stays and the temporary file is deleted.
+    /// Syncs a complete snapshot file, makes it the current snapshot, and deletes the previous one. A newer snapshot
+    /// may have been received while this file was built. In that case the newer one stays, and this file is deleted.
     fn place(&self, file: &File, temporary: Temporary, meta: &SnapshotMeta) -> Result<(), SnapshotError> {
         file.sync_all().map_err(SnapshotError::io("sync"))?;
         let mut current = self.current.lock();

@@ -20,7 +20,7 @@ pub enum FormatError {
     /// The bytes do not start with the snapshot magic number.
     #[error("it has no snapshot header")]
     Foreign,
-    /// The snapshot was written by a newer build.
+    /// The snapshot was written by a newer Berth release.
     #[error("it has layout version {found}, this build reads {VERSION}")]
     Version {
         /// The layout version in the snapshot's header.

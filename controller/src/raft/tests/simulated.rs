@@ -130,8 +130,8 @@ impl World {
         }
     }
 
-    /// Asserts that no controller exposes a revision before a quorum has synced it. During startup there are fewer
-    /// voters.
+    /// Asserts that no controller exposes a revision before a quorum has synced it. During startup, one disk counts as
+    /// a quorum, because not all controllers are voters yet.
     fn check_durability(&self) {
         let shown = self.ledger.newest_shown();
         let copies = self.disks.iter().filter(|disk| disk.synced() >= shown).count();

@@ -46,7 +46,7 @@ const SPREAD_LOOK: Duration = Duration::from_millis(50);
 /// How long the ACME server may take to validate a challenge, and to issue a certificate.
 const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90));
 
-/// How often a certificate update is retried after a conflict with a concurrent update.
+/// How many times a certificate update is retried after a conflict with a concurrent update.
 const RACES: usize = 5;
 
 /// The id of a certificate, and its region.

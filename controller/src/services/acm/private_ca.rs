@@ -1,4 +1,4 @@
-//! Issues and renews, with a private CA, the certificates that were requested while no ACME server was configured.
+//! Issues and renews certificates with a private CA, if they were requested while no ACME server was configured.
 //!
 //! The CA is used for nothing else: a user who may request certificates must not get one that controllers or proxies
 //! trust.
@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(60);
 /// The delay before a retry after a failure.
 const RETRY: Duration = Duration::from_secs(2);
-/// Source: RFC 5280, `ub-common-name`.
+/// The maximum length of a certificate's common name. Source: RFC 5280, `ub-common-name`.
 const COMMON_NAME_BYTES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
@@ -88,8 +88,8 @@ fn due(state: &State, now: Timestamp) -> impl Iterator<Item = &Certificate> {
     state.certificates().filter(move |certificate| certificate.is_private() && certificate.is_due(now))
 }
 
-/// Signs a certificate with the private CA. If there is no CA yet, only creates it; that state change starts the next
-/// round.
+/// Signs a certificate with the private CA. If there is no CA yet, this only creates the CA. That state change triggers
+/// the job's next run.
 async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(), Error> {
     let (shared, view, now) = (job.handlers.shared(), job.feed.view(), job.now());
     let seal = |subject: &str, key: &str| shared.authenticator.seal(subject, key, &shared.parts.entropy);

@@ -10,15 +10,16 @@ use tokio::time::Instant;
 use crate::job::{Everything, Job, Outcome, Settings, Worker};
 use crate::store::blobs::BucketSweeper;
 
-/// How late a sweep may start.
+/// The interval between checks of whether a sweep is due, and so the longest delay before it starts.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 pub(super) struct BlobSweep {
     job: Job,
-    /// `None` without a bucket.
+    /// The sweeper of the blob store's bucket. `None` if the blob store does not use a bucket.
     sweeper: Option<Mutex<BucketSweeper>>,
     period: Duration,
-    /// When the last sweep succeeded, or the term began. Only two sweeps that are a period apart may delete a blob.
+    /// When the last sweep succeeded, or the leader's term began. Deleting a blob takes two sweeps that are `period`
+    /// apart.
     swept_at: parking_lot::Mutex<Instant>,
 }
 

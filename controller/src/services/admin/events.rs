@@ -45,7 +45,7 @@ pub(super) async fn watch(
     shared.caught_up(until).await?;
     let mut views = shared.parts.consensus.views();
     let stream = try_stream! {
-        // Hold the stream slot until the client disconnects, which drops the stream.
+        // Count against the limit on open streams until the client disconnects, which drops the stream.
         let _slot = slot;
         let mut told = Told::default();
         while request.follow || told.0 < until {
@@ -89,8 +89,8 @@ impl Told {
         Ok(Some(events))
     }
 
-    /// Returns an error if events may have been dropped unsent: the history is full and begins after the last revision
-    /// sent.
+    /// Returns an error if the history may have dropped events before they were sent. That is the case if it is full
+    /// and begins after the last revision sent.
     fn check_complete(&self, view: &State) -> Result<(), Status> {
         let begins_later = view.history().next().is_some_and(|oldest| oldest.revision > self.0);
         if self.0 > 0 && begins_later && view.history().count() >= HISTORY_ENTRIES {

@@ -56,8 +56,8 @@ pub(super) async fn read(
     let (id, instance) = (task.id, task.instance);
     drop(view);
     if !places.is_empty() {
-        // The stream reads only after the response headers are sent. This call adds the archive's warning, if any, to
-        // the headers first.
+        // The stream reads the log archive only after the response headers are sent. So call the archive now, to add
+        // its warning, if any, to the headers.
         drop(shared.parts.archive.measure(&[]).await);
     }
     let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };
@@ -78,7 +78,7 @@ pub(super) async fn read(
         streams.push(shared.parts.logs.open(instance, open).await.map_err(Error::from)?);
     }
     let chunks = stream::select_all(streams);
-    // Hold the stream slot until the client disconnects or the logs end. Both drop the stream.
+    // Count against the limit on open streams until the client disconnects or the logs end. Both drop the stream.
     let chunks = chunks.map(move |chunk| {
         let _slot = &slot;
         chunk

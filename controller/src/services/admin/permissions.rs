@@ -117,7 +117,7 @@ fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
         let stream = option("awslogs-stream-prefix").map(|prefix| format!("{prefix}/{name}/{}", task.id));
         let region = option("awslogs-region").map(|region| Region::new(region));
         let there = needs.deployment.in_region(region.as_ref());
-        // If the configured region is not served or lacks the log group, use the task's region.
+        // Use the task's region if the region in its log configuration is not served or lacks the log group.
         let home = if there.log_group(group).is_some() && region.is_some() { &there } else { view };
         needs.also("logs:GetLogEvents", resources::log_stream(group, stream.as_deref().unwrap_or("*"), home));
     }

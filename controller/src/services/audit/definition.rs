@@ -1,4 +1,4 @@
-//! The service definition of access activity.
+//! The service definition of the access activity API.
 
 use berth_proto::audit::v1 as pb;
 

@@ -52,7 +52,8 @@ pub(super) fn instances(group: &Group, view: &State) -> Vec<pb::Instance> {
     view.asg().machines_of(&group.name).map(|machine| instance(machine, view)).collect()
 }
 
-/// Renders the details of an instance. AWS returns the health status in upper case in this type only.
+/// Renders the details of an instance. This is the only response type in which AWS returns the health status in upper
+/// case.
 pub(super) fn instance_details(machine: &Machine, view: &State) -> pb::AutoScalingInstanceDetails {
     let instance = instance(machine, view);
     pb::AutoScalingInstanceDetails {

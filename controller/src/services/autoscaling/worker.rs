@@ -19,9 +19,11 @@ use crate::proposer::Proposer;
 mod catalog;
 mod machine;
 
-/// How often machines and drivers are scanned for calls that are due, and the pause after a write has failed.
+/// The interval between scans of machines and drivers for calls that are due. It is also the pause after a failed
+/// write.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The time that a round may take in addition to its driver calls. It covers the wait for a machine that is stopping.
+/// The time that one run of a job may take in addition to its driver calls. It covers the wait for a machine that is
+/// stopping.
 const ROUND_MARGIN: Duration = Duration::from_secs(600);
 
 /// The dependencies that the machine job and the driver job use to call drivers and record the results.
@@ -59,8 +61,8 @@ impl Calls {
         self.proposer.now()
     }
 
-    /// Returns the timeout of a round. It exceeds one call of each driver verb, so that a driver's own timeouts expire
-    /// first.
+    /// Returns the timeout of one run of a job. It is longer than one call of each driver operation together, so that a
+    /// driver's own timeouts expire first.
     fn round_timeout(&self) -> Duration {
         let verbs = [Verb::Describe, Verb::List, Verb::Get, Verb::Create, Verb::Delete, Verb::Console];
         let total = |driver: &berth_driver::Driver| {

@@ -16,7 +16,7 @@ use super::session::{
 };
 use super::{find, listed};
 
-/// Clients recognise an empty change set by this reason.
+/// The status reason by which clients recognise an empty change set.
 const NO_CHANGES: &str =
     "The submitted information didn't contain changes. Submit different information to create a change set.";
 /// The maximum size of the problem list in a change set's status reason.

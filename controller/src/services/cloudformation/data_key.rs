@@ -1,7 +1,7 @@
 //! The key that encrypts a stack's template, parameters, properties and attributes, any of which may contain a
 //! password.
 //!
-//! Only this key is sealed with the installation's sealing key, so a key rotation re-seals one value for each stack.
+//! Only this key is encrypted with the installation's key, so a key rotation re-encrypts just one value for each stack.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ fn unreadable() -> ApiError {
 // === impl DataKey ===
 
 impl DataKey {
-    /// Generates a key for a new stack. Returns the key and its sealed form.
+    /// Generates an encryption key for a new stack. Returns the key and its encrypted form.
     pub(super) fn generate(name: &str, shared: &Shared) -> (Self, Vec<u8>) {
         let entropy = shared.parts.entropy.clone();
         let digits = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
@@ -102,7 +102,7 @@ impl DataKey {
         Ok(value.or_else(|| name.is_none().then(|| opened.id.into())))
     }
 
-    /// Decrypts a stored stack definition and evaluates it into a blueprint.
+    /// Decrypts a stored stack definition, and returns its evaluated template (a `Blueprint`).
     pub(super) async fn blueprint(
         &self,
         definition: &Definition,

@@ -26,7 +26,8 @@ fn page_of<T>(
     Ok(bounds.take(rest.map(|(_, item)| item), key))
 }
 
-/// Returns the resources of a stack, including those that await deletion, unless a replacement has their logical id.
+/// Returns the resources of a stack. A resource that awaits deletion is included only if no current resource has its
+/// logical id.
 fn resources(stack: &Stack) -> impl Iterator<Item = &Resource> {
     let retired = stack.retired.values().filter(|it| !stack.resources.contains_key(&it.logical_id));
     stack.resources.values().chain(retired).map(AsRef::as_ref)

@@ -1,7 +1,8 @@
 //! The leader's job that runs the operations of stacks.
 //!
-//! Creation, update, rollback and deletion are one algorithm: move the resources to a definition ([`converge`]), then delete
-//! those that were retired ([`cleanup`]). Each step is in the log before its call, so a new leader continues from the state.
+//! Creation, update, rollback and deletion are one algorithm: make the resources match a stack definition
+//! ([`converge`]), then delete the replaced and removed ones ([`cleanup`]). Each step is recorded in the Raft log
+//! before its API call, so a new leader continues from the state.
 
 mod cleanup;
 mod converge;

@@ -1,4 +1,5 @@
-//! Compares a blueprint with a stack: the changes of a change set, and the problems that only the comparison shows.
+//! Compares an evaluated template with a stack. Finds the changes of a change set, and any problems that appear only in
+//! this comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 use super::data_key::DataKey;
 
-/// The changes that a blueprint would make to a stack.
+/// The changes that an evaluated template would make to a stack.
 #[derive(Default)]
 pub(super) struct Preview {
     pub(super) changes: Vec<PlannedChange>,

@@ -1,4 +1,5 @@
-//! Turns the template and parameters of a request into a definition, and finds all its problems before anything is created.
+//! Turns the template and parameters of a request into a stack definition, and finds all its problems before anything
+//! is created.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::account::Account;
 use super::data_key::{DataKey, compute};
 use super::preview::preview;
 
-/// The maximum number of lookup rounds. The result of one lookup can require another.
+/// The maximum number of passes that resolve a template's lookups. The result of one lookup can require another.
 const ROUNDS: usize = 4;
 /// The minimum number of availability zones that a lookup returns, because templates select up to three.
 const ZONES: usize = 3;
@@ -256,8 +257,8 @@ async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
     }
 }
 
-/// Returns the problems of nested templates that can be found without their parameters. Others are found when each
-/// nested stack starts.
+/// Returns the problems of nested templates that can be found without their parameters. The remaining problems are
+/// found when each nested stack starts.
 async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec<String>, ApiError> {
     let mut problems = Vec::new();
     for resource in
@@ -273,7 +274,7 @@ async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec
                 problems.extend(found.map(|problem| format!("{id}/{problem}")));
             }
             Err(failure) if failure.is_transient => return Err(passed_on(id, &failure)),
-            // A role may be allowed to create stacks and not to validate them.
+            // A role may be allowed to create stacks but not to validate templates, so ignore a denial.
             Err(failure) if failure.code.starts_with("AccessDenied") => {}
             Err(failure) => problems.push(format!("{id}: {failure}")),
         }

@@ -90,7 +90,8 @@ pub(super) fn check_updatable(stack: &Stack) -> Result<(), ApiError> {
     Err(invalid(format!("Stack:{} is in {} state and can not be updated.", stack.id, stack.status.name())))
 }
 
-/// Returns a command precondition that stays valid while the stack's running operation progresses within its phase.
+/// Returns the precondition for a command on this stack. It keeps holding while the stack's running operation
+/// progresses, until the operation's phase changes.
 pub(super) fn origin(stack: &Stack) -> Origin {
     stack
         .running()
@@ -117,8 +118,8 @@ pub(super) fn role(given: &str, stack: Option<&Stack>) -> Option<String> {
     Some(given.to_owned()).filter(|role| !role.is_empty()).or_else(|| stack?.role_arn.clone())
 }
 
-/// Completes an update operation: links it to the parent stack's update, and disables rollback if the stack was never
-/// created successfully.
+/// Fills in the settings of an update operation: links it to the parent stack's update, and disables rollback if the
+/// stack was never created successfully.
 pub(super) fn update_of(stack: &Stack, operation: Operation, view: &State) -> Operation {
     let parent = stack.ancestors.last().and_then(|id| view.stacks().stack(id)?.running());
     // A stack whose creation failed has nothing to roll back to.
@@ -187,7 +188,8 @@ impl Session {
         })
     }
 
-    /// Returns an existing stack as the request's subject, and a command precondition that the stack is unchanged.
+    /// Returns the `Subject` of a request about an existing stack, and a command precondition that the stack is
+    /// unchanged.
     pub(super) fn existing(
         &self,
         stack: &Arc<Stack>,
@@ -204,8 +206,8 @@ impl Session {
         Ok((subject, Origin::Generation(stack.generation)))
     }
 
-    /// Returns a stack that does not exist yet as the request's subject, and the precondition of the command that
-    /// creates it.
+    /// Returns the `Subject` of a request about a stack that does not exist yet, and the precondition of the command
+    /// that creates the stack.
     pub(super) fn absent(
         &self,
         name: &str,
@@ -226,7 +228,7 @@ impl Session {
         Ok((subject, Origin::Absent { name: name.to_owned(), sealed_key, ancestors }))
     }
 
-    /// The template of an update or change set.
+    /// Returns the template of an update or change set.
     pub(super) async fn template(
         &self,
         (body, url): (&str, &str),

@@ -68,8 +68,8 @@ impl<'a> Query<'a> {
         Ok(Self { attributes, from: start.map(at), until, size })
     }
 
-    /// Returns a filter pattern that every matching record satisfies, so that each controller discards most other
-    /// records locally.
+    /// Returns a filter pattern that every matching record satisfies. Each controller uses it to discard most
+    /// non-matching records locally.
     pub(super) fn pattern(&self) -> String {
         let term = |attribute: &pb::LookupAttribute| {
             let value = attribute.attribute_value();
@@ -132,7 +132,8 @@ fn has(attribute: &pb::LookupAttribute, event: &pb::Event, record: &Value) -> bo
     }
 }
 
-/// Returns whether `name` equals the ARN, or whole path segments of it after the resource type.
+/// Returns whether `name` identifies the ARN. It must equal either the whole ARN, or whole path segments that follow
+/// the resource type.
 fn is_named(arn: &str, name: &str) -> bool {
     let part = arn.splitn(6, ':').nth(5).unwrap_or_default();
     let bare = part.strip_prefix("secret:").and_then(|_| part.get(..part.len().checked_sub(SECRET_SUFFIX)?));

@@ -1,6 +1,7 @@
-//! The job that queues alarm actions with a URL in the outbox.
+//! The job that puts alarm actions whose target is a URL into the outbox, which delivers them.
 //!
-//! Older controllers do not support these deliveries. Until all have been upgraded, the job posts to the URL itself.
+//! Controllers of older Berth releases do not support these deliveries. Until all have been upgraded, the job posts to
+//! the URL itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -80,7 +81,7 @@ impl Worker for AlarmActions {
     }
 }
 
-/// Omits the URL, which may contain a secret.
+/// Formats the alarm action without its URL, which may contain a secret.
 impl fmt::Display for Key {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.alarm)

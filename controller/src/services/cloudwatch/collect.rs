@@ -1,4 +1,5 @@
-//! Collects the metrics of ECS and load balancers. The leader aggregates each minute and sends it to all controllers.
+//! Collects the metrics of ECS and load balancers. The leader aggregates the samples of each minute, and sends the
+//! result to all controllers.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ pub(crate) struct Seen {
     invocations: rules::Invocations,
 }
 
-/// The job that samples usage and traffic, and stores each finished minute on all controllers.
+/// The job that samples usage and traffic, and stores the metrics of each finished minute on all controllers.
 pub(super) struct Collector {
     job: Job,
     seen: Mutex<Seen>,
@@ -84,8 +85,8 @@ impl Worker for Collector {
     }
 }
 
-/// Stores metrics on every controller. One that does not respond fetches them later. Returns the number of points
-/// dropped locally.
+/// Stores metrics on every controller. A controller that does not respond fetches them later. Returns the number of
+/// data points dropped locally.
 pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::StoreMetricsRequest) -> usize {
     let batches = batches(request);
     let mut left_out = 0;

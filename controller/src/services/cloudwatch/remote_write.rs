@@ -13,7 +13,7 @@ use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
 use crate::store::metrics::{forward, minute};
 
 const PERIOD: Duration = Duration::from_secs(5);
-/// The delay after the end of a minute by which its metrics have been stored.
+/// The time to wait after the end of a minute, so that the minute's metrics have been stored.
 const LATE: Duration = Duration::from_secs(15);
 /// The maximum number of missed minutes that are sent after an outage.
 const BACKLOG_MINUTES: u32 = 60;
@@ -23,7 +23,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The job that sends metrics to the Prometheus remote-write endpoint.
 pub(super) struct RemoteWrite {
     job: Job,
-    /// The first minute that has not been sent.
+    /// The first minute whose metrics have not been sent.
     next: Mutex<Option<u32>>,
     warned_at: Mutex<Option<Instant>>,
 }
@@ -45,7 +45,7 @@ impl Worker for RemoteWrite {
 
     async fn round(&self, _: Everything, now: Timestamp) -> Outcome {
         let (url, end) = (self.job.remote_write.as_deref().unwrap_or_default(), minute(now.minus(LATE)));
-        // The previous leader has sent the earlier minutes.
+        // The previous leader has already sent the metrics of earlier minutes.
         let next = *self.next.lock().get_or_insert_with(|| end.saturating_sub(1));
         let from = next.clamp(end.saturating_sub(BACKLOG_MINUTES), end);
         *self.next.lock() = Some(from);

@@ -13,8 +13,8 @@ use super::select::{Asked, Listed, select, text_of};
 
 const ROOT_DEVICE: &str = "/dev/xvda";
 
-/// Lists the drivers' shapes and mapped instance types. Any other EC2 type can be requested by name, and has its
-/// nominal size.
+/// Lists the machine types that the drivers offer, and the EC2 instance types that they map to those. Any other EC2
+/// instance type can be requested by name, and is reported with its nominal size.
 pub(super) fn instance_types(
     request: &pb::DescribeInstanceTypesRequest,
     drivers: &Drivers,
@@ -35,7 +35,7 @@ pub(super) fn instance_types(
     Ok(pb::DescribeInstanceTypesResponse { instance_types, next_token })
 }
 
-/// Lists the drivers' images, which the account owns, and the stand-ins for AWS's ECS-optimised images.
+/// Lists the machine drivers' images, which the account owns, and the placeholders for AWS's ECS-optimised images.
 pub(super) fn images(
     request: &pb::DescribeImagesRequest,
     view: &State,
@@ -55,7 +55,8 @@ pub(super) fn images(
         public: Some(true),
         ..self::image(one.id(), one.name, one.owner(), one.architecture())
     });
-    // Existing configurations name AWS's AMIs by id, and Terraform looks them up, so return a stand-in for each.
+    // Existing configurations name AWS's AMIs by id, and Terraform looks them up, so return a placeholder image for
+    // each.
     let is_copied = |id: &&String| {
         image::is_id(id) && !image::is_own(id) && image::optimized().all(|one| one.id() != **id)
     };

@@ -17,7 +17,7 @@ use super::select::{page, select};
 use super::vpc::{edits, named};
 use crate::api::handlers::{Answer, Handlers};
 
-/// The endpoint services that are listed by default. Any other can be requested by name.
+/// The VPC endpoint services that are listed by default. Any other service can be requested by name.
 const SERVICES: &str = "autoscaling dynamodb ec2 ec2messages ecr.api ecr.dkr ecs ecs-agent ecs-telemetry \
     elasticloadbalancing events kms logs monitoring s3 secretsmanager servicediscovery sns ssm ssmmessages sts";
 

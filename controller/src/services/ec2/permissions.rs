@@ -95,8 +95,8 @@ fn launch_templates(operations: &mut Operations) {
     );
 }
 
-/// Adds the permissions for launch template data. It counts as host access, because user data runs as root on every
-/// machine launched from the template.
+/// Adds the permissions needed to set launch template data. Setting it counts as access to the host, because user data
+/// runs as root on every machine launched from the template.
 fn contents(data: Option<&pb::LaunchTemplateData>, needs: &mut Needs<'_>) {
     needs.key("berth:host-access", true);
     let reference = data.and_then(|data| data.image_id().strip_prefix(image::ALIAS));

@@ -26,8 +26,8 @@ pub(super) fn network_interfaces(catalog: &Catalog<'_>) -> Vec<pb::NetworkInterf
     tasks.filter_map(|task| network_interface(catalog, task)).collect()
 }
 
-/// Returns the id and name of a security group that a task or an endpoint refers to. For an unknown group, both are
-/// `given`.
+/// Returns the id and name of a security group that a task or an endpoint refers to. For an unknown group, `given` is
+/// used as both the id and the name.
 pub(super) fn group_identifier(given: &str, view: &State) -> pb::GroupIdentifier {
     match view.group_or_default(given) {
         Some(group) => pb::GroupIdentifier { group_id: text(&group.id), group_name: text(&group.name) },

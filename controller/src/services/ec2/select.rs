@@ -226,7 +226,7 @@ impl Listed for pb::Reservation {
         self.instances.first().map_or("", pb::Instance::instance_id)
     }
 
-    /// Includes the reservation id, because several agents on one host share an instance id.
+    /// The sort key includes the reservation id, because several agents on one host share an instance id.
     fn place(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{} {}", self.id(), self.reservation_id()))
     }

@@ -173,7 +173,8 @@ impl Handlers {
         self.shared().parts.addressing.range
     }
 
-    /// Serves a read like [`Self::read`], with a catalog that includes the resources of the default VPC.
+    /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the
+    /// default VPC.
     pub(super) async fn read_vpc<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,
@@ -182,7 +183,8 @@ impl Handlers {
         self.read(request, |request, view| answer(request, &self.vpc_catalog(view))).await
     }
 
-    /// Serves a write like [`Self::decide`], with a catalog that includes the resources of the default VPC.
+    /// Serves a write like [`Self::decide`], but with a `Catalog` of the region's VPC resources, including those of the
+    /// default VPC.
     pub(super) async fn edit_vpc<Q: InCluster<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,

@@ -164,7 +164,7 @@ impl Content {
         self.0.linearized_view(region.0.as_ref()).await
     }
 
-    /// Proposes a command in the region of `view`, and returns that region's state with the change.
+    /// Proposes a command in the region of `view`, and returns that region's state after the command is applied.
     pub(super) async fn propose(
         &self,
         view: &RegionView,

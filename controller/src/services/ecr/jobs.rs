@@ -13,15 +13,16 @@ use crate::compute;
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
 use crate::proposer::Proposer;
 
-/// The time between two garbage collections, unless the grace period is shorter.
+/// The interval between garbage collections of the registry. The blob store's grace period is used instead if it is
+/// shorter.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The job that applies the lifecycle policy of each repository, and removes the layers that no image uses.
 pub(super) struct Collector(Content, Proposer);
 
-/// Records this controller's registry host in every region with repositories, so that hosts recognise its
-/// `repositoryUri`. Runs on every controller.
+/// Records this controller's registry host name in every region with repositories, so that hosts recognise a
+/// `repositoryUri` with that name. Runs on every controller.
 pub(crate) async fn announce(handlers: Handlers) {
     let (content, parts) = (Content::of(&handlers), &handlers.shared().parts);
     let lacks_host =

@@ -111,7 +111,8 @@ fn on_arn(arn: &str, needs: &mut Needs<'_>) {
     }
 }
 
-/// Returns whether the request would import an image into the pull-through cache that no cached index lists.
+/// Returns whether the request would import a new image into the pull-through cache. An image that is listed in a
+/// cached image index does not count as new.
 fn imports(request: &pb::BatchGetImageRequest, view: &State) -> bool {
     if view.ecr().cache_rule(request.repository_name()).is_none() {
         return false;

@@ -1,8 +1,8 @@
 //! Registry passwords and download tokens.
 //!
-//! Neither is stored. Each is sealed for one purpose, so a password in Docker's configuration cannot call the rest of
-//! the API. A password acts on behalf of its creator, and becomes invalid with the key, session or task that created
-//! it.
+//! Neither is stored. Each is encrypted for one purpose, so a password in Docker's configuration cannot be used to call
+//! the rest of the API. A password acts on behalf of its creator, and becomes invalid with the key, session or task
+//! that created it.
 
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ pub(super) async fn issue(
     answer.await
 }
 
-/// Unseals a registry password, and returns its principal and its region.
+/// Decrypts a registry password, and returns its principal and its region.
 pub(crate) fn open_password(shared: &Shared, password: &str) -> Result<(Principal, Chosen), Error> {
     let opened: Option<Password> = open(shared, PASSWORD_SUBJECT, password);
     let Password { claims, region } = opened.ok_or_else(|| Unauthenticated::UnknownKey(USER.to_owned()))?;

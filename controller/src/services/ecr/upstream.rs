@@ -186,7 +186,7 @@ impl Upstream {
 }
 
 impl From<reqwest::Error> for Failure {
-    /// Omits the URL, because a redirect may have added a signature to it.
+    /// The error omits the URL, because a redirect may have added a signature to the URL.
     fn from(error: reqwest::Error) -> Self {
         Self::Invalid(chain(&error.without_url()).to_string())
     }

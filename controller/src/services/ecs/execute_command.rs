@@ -1,7 +1,7 @@
 //! The `ExecuteCommand` handler, and the session tokens that it shares with Systems Manager.
 //!
-//! Nothing is stored until the client connects: the token carries the whole grant, and the session id prevents its
-//! reuse.
+//! Nothing is stored until the client connects. The token holds everything that the session is allowed to do, and the
+//! session id prevents the token from being reused.
 
 use berth_model::core::error::ApiError;
 use berth_model::ecs::validate::execute_command as validate;
@@ -61,7 +61,7 @@ impl Commands for Handlers {
 // === impl Shared ===
 
 impl Shared {
-    /// Returns a grant for a new session, which allows no action yet.
+    /// Returns the grant (the permissions that a session token carries) for a new session. It allows no action yet.
     pub(crate) fn new_grant(&self, principal: &Principal, view: &State) -> Granted {
         let session_id = grant::session_id(&principal.arn(view.scope()), &self.parts.entropy);
         Granted::to(principal, session_id, self.token_end())

@@ -18,14 +18,14 @@ use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{At, Context, Everything, Group, once, row};
 
-/// The interval at which every service is reconciled without a wake-up. It is a safety net, and does not replace
-/// wake-ups.
+/// The interval at which every service is reconciled even if nothing has triggered it. This is only a safety net:
+/// changes must still trigger the reconciler.
 const SERVICE_RESYNC: Duration = Duration::from_secs(30);
 
-/// The interval at which task queues are reconciled without a wake-up.
+/// The interval at which task queues are reconciled even if nothing has triggered the reconciler.
 const QUEUE_RESYNC: Duration = Duration::from_secs(30);
 
-/// The interval at which draining instances are reconciled without a wake-up.
+/// The interval at which draining instances are reconciled even if nothing has triggered the reconciler.
 const DRAIN_RESYNC: Duration = Duration::from_secs(30);
 
 /// The interval at which instances are checked for missed heartbeats.
@@ -109,8 +109,8 @@ impl Ecs {
         }
     }
 
-    /// Wakes the drain reconciler if the instance is interrupted or has Spot hours, and the services of its interrupted
-    /// tasks.
+    /// Wakes the drain reconciler if the instance is interrupted, or accepts Spot tasks only during certain hours. Also
+    /// wakes the service reconciler for the services of the instance's interrupted tasks.
     fn wake_interrupted(&self, view: &State, id: InstanceId) {
         let Some(instance) = view.instance(id) else { return };
         if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {
@@ -123,7 +123,8 @@ impl Ecs {
         }
     }
 
-    /// Wakes the cluster's services that are not in a steady state, because capacity has become available.
+    /// Wakes the reconciler for the cluster's services that are not in a steady state, because capacity has become
+    /// available.
     fn wake_unsettled(&self, view: &State, cluster: &ClusterName) {
         for service in view.services_in(cluster).filter(|service| is_live(service.status) && !service.steady)
         {

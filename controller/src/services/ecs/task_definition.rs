@@ -17,8 +17,8 @@ impl TaskDefinitions for Handlers {
         &self,
         mut request: Request<pb::RegisterTaskDefinitionRequest>,
     ) -> Answer<pb::RegisterTaskDefinitionResponse> {
-        // An older controller would drop `empty_fields` from its copy of the state, and the definition works without
-        // it.
+        // Omit `empty_fields` until all controllers support it: an older controller would drop it from its copy of the
+        // state. The task definition works without it.
         if self.shared().parts.consensus.view().level() < EMPTY_FIELDS_LEVEL {
             request.get_mut().empty_fields = None;
         }

@@ -71,7 +71,8 @@ impl TaskSets for Handlers {
             validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
         };
         self.decide(request, validate, |done| {
-            // A task set with nothing to drain may be deleted before this read. Render it from the earlier view then.
+            // A task set with nothing to drain may already be deleted by the time of this read. In that case, render it
+            // from the earlier view.
             let shown =
                 rendered(&done.subject, &done.view).or_else(|_| rendered(&done.subject, &done.before));
             let task_set = pb::TaskSet {

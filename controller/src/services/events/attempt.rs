@@ -189,7 +189,8 @@ impl Call<'_> {
         let count = request["count"].as_u64().unwrap_or(1);
         match tasks.len() as u64 {
             0 => Err(no_capacity(transient(code, format!("The task could not be placed. {detail}")))),
-            // A partial placement is permanent: with the same client token, a retry would only return the same tasks.
+            // If only some tasks were placed, do not retry: with the same client token, a retry would only return the
+            // same tasks.
             some if some < count => {
                 Err(permanent(code, format!("Only {some} of {count} tasks could be placed. {detail}")).into())
             }
@@ -197,8 +198,8 @@ impl Call<'_> {
         }
     }
 
-    /// Writes the event to a log group. Its position is derived from the delivery, so a repeated attempt adds no
-    /// duplicate.
+    /// Writes the event to a log group. The event's position in the log stream is derived from the delivery, so a
+    /// repeated attempt adds no duplicate.
     async fn log(&self, arn: &str, input: &str) -> Result<(), Failure> {
         let name = logs::validate::name_of(arn, &self.there).map_err(rejected)?;
         self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.there))?;
@@ -309,7 +310,8 @@ mod tests {
         let (began, seconds) = (Timestamp::from_unix_ms(1_000_000), Duration::from_secs);
         let retry = Retry { retries: 3, max_age_seconds: 60 };
         let target = Arc::new(Target { retry, ..Target::plain(Destination::Topic(String::new())) });
-        // Each row: earlier attempts, age, whether transient, Retry-After, horizon, and the expected age at the retry.
+        // Each row: the number of earlier attempts, the event's age, whether the failure is transient, `Retry-After`,
+        // the maximum age for a retry, and the expected age at the retry.
         let rows = [
             (0, 0, true, 0, None, Some(1)),
             (2, 10, true, 0, None, Some(14)),

@@ -1,7 +1,8 @@
-//! The leader's job that attempts due deliveries and records the results. Each queue of the outbox is a key.
+//! The leader's job that attempts due event deliveries and records the results. The job runs separately for each queue
+//! of the outbox.
 //!
-//! If a result has not been recorded when the term ends, the next leader attempts the delivery again, with the same
-//! token.
+//! If a result has not been recorded when the leader's term ends, the next leader attempts the delivery again, with the
+//! same token.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -34,14 +35,14 @@ pub(super) struct Dispatcher {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(Origin);
 
-/// Decides which deliveries of one queue are attempted during a round. It does no I/O.
+/// Decides which deliveries of one queue are attempted during a run of the delivery job. It does no I/O.
 #[derive(Default)]
 struct Lane {
     /// The deliveries that are being attempted, or whose results are waiting to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
-    /// The maximum number of concurrent attempts: 1 to probe a failing queue, and 0 after an attempt that will be
-    /// retried.
+    /// The maximum number of concurrent attempts. It drops to 1 to probe a failing queue, and to 0 after an attempt
+    /// that will be retried.
     limit: usize,
     /// The results of finished attempts that have not been proposed yet.
     finished: Vec<Settled>,
@@ -58,13 +59,14 @@ impl Worker for Dispatcher {
     }
 
     fn settings(&self) -> Settings {
-        // The gate limits the attempts. Rounds are unlimited, so that one that waits at the gate does not block other
-        // queues.
+        // The `Gate` limits concurrent attempts, so job runs need no limit. Otherwise a run that waits for a permit
+        // would block other queues.
         let (concurrency, settings) = (usize::MAX, Settings::new("delivery", RESYNC));
         Settings { on_change: Some(GATHER), concurrency, backoff: (PAUSE, PAUSE), ..settings }
     }
 
-    /// Returns the queues that are due, or become due before the next resync. The rounds of the latter set a timer.
+    /// Returns the queues with a delivery that is due now or before the next resync. If the delivery is not due yet,
+    /// the job run for that queue sets a timer.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
         self.gate.prune();
         let is_near =
@@ -102,7 +104,7 @@ impl Dispatcher {
         self.job.feed.view().in_region(at.region.as_ref())
     }
 
-    /// Attempts deliveries and records their results, until nothing more can be started.
+    /// Attempts deliveries and records their results, until no further attempt can be started.
     async fn drain(&self, at: &At<Key>, mut lane: Lane, first: (&str, Permit)) -> Outcome {
         let (mut attempts, mut recording) = (JoinSet::new(), FuturesUnordered::new());
         let (mut first, mut commands) = (Some(first), 0);
@@ -165,8 +167,8 @@ impl Dispatcher {
         }
     }
 
-    /// Proposes results until they are in the Raft log, so that no delivery is repeated needlessly. Proposing them
-    /// twice is harmless.
+    /// Proposes delivery results until they are in the Raft log, so that no delivery is repeated needlessly. Proposing
+    /// a result twice is harmless.
     async fn record(&self, at: &At<Key>, results: Vec<Settled>) -> Result<BTreeSet<Slot>, ProposeError> {
         let slots = results.iter().map(|settled| settled.slot).collect();
         let command =

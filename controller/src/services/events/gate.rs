@@ -23,7 +23,7 @@ pub(super) struct Gate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Priority {
-    /// The first attempt in a round of a healthy queue.
+    /// The first delivery attempt in a job run, for a queue that is not failing.
     High,
     /// An additional concurrent attempt of a queue, or any attempt of a failing queue.
     Low,

@@ -1,4 +1,4 @@
-//! The limits of the event router and the dispatcher. Work that exceeds a limit waits for the next round.
+//! The limits of the event router and the dispatcher. Work that exceeds a limit waits for the job's next run.
 
 use std::time::Duration;
 
@@ -7,16 +7,17 @@ pub(super) const ROUTE_EVENTS: usize = 1_000;
 /// The router stops adding events to a `Route` command at this many rule matches, which bounds the time that `apply`
 /// takes.
 pub(super) const ROUTE_MATCHES: usize = 500;
-/// The router stops adding events to a `Route` command at this size. With one more event it still fits into a log
-/// entry.
+/// The router stops adding events to a `Route` command at this size. Even with one more event, the command still fits
+/// into a Raft log entry.
 pub(super) const ROUTE_BYTES: usize = 512 << 10;
 /// The maximum matching time for one `Route` command, so that costly patterns do not delay events that have already
 /// matched.
 pub(super) const ROUTE_TIME: Duration = Duration::from_millis(100);
-/// The maximum number of delivery results in one `Settle` command. A queue starts no attempt while this many wait to be
-/// recorded.
+/// The maximum number of delivery results in one `Settle` command. A queue starts no new attempt while this many
+/// results are waiting to be recorded.
 pub(super) const SETTLE_RESULTS: usize = 250;
-/// The pause between two rounds of the router or the dispatcher. It batches events, so that they need few log entries.
+/// The pause between two runs of the router or the dispatcher. It batches events, so that they need few Raft log
+/// entries.
 pub(super) const GATHER: Duration = Duration::from_millis(5);
 /// How often a queue with slow attempts in flight checks for more deliveries to start.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -35,8 +36,8 @@ pub(super) const ATTEMPTS_PER_DESTINATION: usize = 32;
 pub(super) const ATTEMPTS: usize = 512;
 /// The timeout of one delivery attempt, for every type of target.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(65);
-/// How long after its event a task that finds no capacity is retried. A longer time would let a backlog of runs start
-/// at once.
+/// How long after an event its target task is still retried if there is no capacity. With a longer limit, a backlog of
+/// tasks could all start at once.
 pub(super) const CAPACITY_WAIT: Duration = Duration::from_secs(300);
 /// The maximum time for which an OAuth token is cached.
 pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);

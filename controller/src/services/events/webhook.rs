@@ -65,7 +65,8 @@ pub(super) async fn send(
     let destination = view::destination(request.arn, region).map_err(rejected).map_err(at_once)?;
     let connection =
         view::connection(&destination.connection_arn, region).map_err(rejected).map_err(at_once)?;
-    // A failure to unseal the connection is transient, because another leader may have the sealing key.
+    // A failure to decrypt the connection's credentials is transient, because another leader may have the encryption
+    // key.
     let opened = connection::open(connection, &**job.handlers.shared());
     let secrets = opened.map_err(|error| at_once(transient("InternalException", error.message)))?;
     let mut draft = Draft::of(&destination.method, &destination.endpoint, &request).map_err(at_once)?;

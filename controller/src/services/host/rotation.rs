@@ -93,7 +93,7 @@ pub(super) async fn activate(
     commit(shared, validate::command(command)).await.map(drop)
 }
 
-/// Counts the stored values that are sealed with an earlier key, and the values that are sealed with an unknown key.
+/// Counts the stored values that are encrypted with an earlier key, and those that are encrypted with an unknown key.
 fn count_outdated(shared: &Shared, view: &Installation) -> (u32, u32) {
     let (key, mut counts) = (shared.authenticator.sealing_key(), (0, 0));
     for value in view.every_region().flat_map(|region| sealed_values(view, region)) {
@@ -105,8 +105,8 @@ fn count_outdated(shared: &Shared, view: &Installation) -> (u32, u32) {
     counts
 }
 
-/// Returns the status of the key rotation. After a rotation it is never `IDLE` while a controller does not respond,
-/// because that controller may still have the old keys.
+/// Returns the status of the key rotation. While any controller does not respond, a rotation is not reported as
+/// finished (`IDLE`), because that controller may still have the old keys.
 fn status(controllers: &[pb::ControllerKeys], generation: u32) -> &'static str {
     let responding = || controllers.iter().filter(|keys| keys.error.is_empty());
     if responding().all(|keys| keys.generation < generation) {

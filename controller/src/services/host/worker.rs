@@ -1,4 +1,4 @@
-//! The leader's background job that brings the state in line with the identity file: it re-seals values and deletes
+//! The leader's background job that brings the state in line with the identity file: it re-encrypts values and deletes
 //! retired keys.
 //!
 //! It stores no progress. A new leader scans all values again, and so does the leader of an installation that was
@@ -24,8 +24,8 @@ use crate::api::handlers::Shared;
 use crate::compute;
 use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
 
-/// The size at which a batch of re-sealed values is complete. Even with the largest secret added, it stays far below
-/// `PROPOSAL_BYTES`.
+/// The size at which a batch of re-encrypted values is complete. Even with the largest secret added, a batch stays far
+/// below `PROPOSAL_BYTES`.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// How soon after a state change the job checks whether a key rotation has started.
@@ -37,14 +37,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const ROTATING_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The background job that re-seals values with the current key and deletes retired access keys.
+/// The background job that re-encrypts values with the current key and deletes retired access keys.
 #[derive(Clone)]
 pub(super) struct Rotation(Arc<Shared>, Arc<Mutex<Option<Pass>>>);
 
-/// The last successful re-sealing pass.
+/// The last successful pass of re-encrypting the stored values.
 #[derive(Clone, Copy)]
 struct Pass {
-    /// The key generation when the pass started.
+    /// The key generation that was active when the re-encryption pass started.
     generation: u32,
     ended: Instant,
 }
@@ -115,7 +115,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Returns the commands that re-seal one region's values that are not sealed with the current key.
+    /// Returns the commands that re-encrypt a region's values. Values that already use the current key are skipped.
     fn reseal(&self, whole: &View, region: &State) -> Vec<Command> {
         let key = self.0.authenticator.sealing_key();
         let (mut batches, mut bytes) = (Vec::<Vec<Resealed>>::new(), BATCH_BYTES);

@@ -31,14 +31,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 const EVENTS: usize = 500;
 const LONGEST: Duration = Duration::from_secs(3 * 60 * 60);
 
-/// How far each poll reaches back before the previous poll, which is how late an event may arrive and still be shown.
+/// How far each poll overlaps the previous one. An event whose arrival is delayed by up to this time is still shown.
 const OVERLAP_MS: i64 = 10_000;
 
 /// The maximum number of events that one poll reads for each entry of `Session::watched`.
 const LOOK_EVENTS: u32 = 1_000;
 
-/// The events already sent that a later poll could find again, as position, index in `Session::watched`, and stream
-/// name.
+/// The events that were already sent and that a later poll could find again. Each entry holds the event's position, its
+/// index in `Session::watched`, and its stream name.
 #[derive(Default)]
 struct Shown(BTreeSet<(Position, usize, String)>);
 
@@ -119,7 +119,7 @@ impl Session {
                 }
             }
         }
-        // If a read failed, do not advance, so that the next poll covers this time range again.
+        // If a read failed, do not advance the start time, so that the next poll covers this time range again.
         if is_complete {
             self.looked_ms = now_ms;
         }

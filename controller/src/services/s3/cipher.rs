@@ -60,7 +60,7 @@ impl DataKey {
         Some(Self(Arc::new((text, LessSafeKey::new(key)))))
     }
 
-    /// Returns the key in base64, the form that is sealed for storage.
+    /// Returns the key in base64, the form in which it is encrypted for storage.
     pub(super) fn text(&self) -> &str {
         &self.0.0
     }
@@ -83,7 +83,8 @@ impl DataKey {
         sealed.boxed()
     }
 
-    /// Decrypts the range `bytes` of a part. `sealed` must be the matching [`sealed_range`] of the part's blob.
+    /// Decrypts the range `bytes` of a part. `sealed` must hold the encrypted bytes that [`sealed_range`] selects for
+    /// that range.
     pub(super) fn decrypt(self, part: &Part, bytes: Range<u64>, mut sealed: ByteStream) -> ByteStream {
         let (salt, size) = (part.salt, part.size);
         let plain = try_stream! {

@@ -28,8 +28,8 @@ use crate::api::handlers::Shared;
 use crate::error::Unavailable;
 use crate::store::blobs::{self, Blobs, ByteStream, Stored};
 
-/// Limits concurrent uploads. Each upload occupies one of the API's concurrent call slots, and uploads must not take
-/// all of them.
+/// Limits concurrent uploads. Each upload counts against the API's limit on concurrent calls, and uploads must leave
+/// room for other calls.
 static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_AT_ONCE);
 
 /// A request extension that carries the streamed request or response body of an in-process call. Clones share the
@@ -47,7 +47,7 @@ pub(crate) struct Incoming {
     pub(crate) trailer: Option<Box<dyn FnOnce() -> Option<String> + Send>>,
 }
 
-/// The stored parts and the sealed key that are needed to read an object.
+/// The stored parts and the encrypted data key that are needed to read an object.
 pub(super) struct Source<'a> {
     subject: String,
     sealed_key: &'a [u8],

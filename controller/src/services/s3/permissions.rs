@@ -175,8 +175,8 @@ fn start(request: &pb::CreateMultipartUploadRequest, needs: &mut Needs<'_>) {
     put((&request.bucket_name, &request.key), request.attributes.as_ref(), headers, needs);
 }
 
-/// Authorises a later request of a multipart upload like its CreateMultipartUpload request, because later requests do
-/// not repeat the headers that policies test.
+/// Authorises a later request of a multipart upload in the same way as the upload's CreateMultipartUpload request.
+/// Later requests do not repeat the headers that policies test.
 fn resume(named: Option<&pb::UploadRequest>, needs: &mut Needs<'_>) {
     let (named, deployment) = (named.cloned().unwrap_or_default(), needs.deployment);
     match upload::find(&named, deployment) {

@@ -18,7 +18,8 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_expiry(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
-    // Buckets are shared by all regions, so only the home region's round plans their expiry.
+    // Buckets are shared by all regions, so only the reconcile run for the home region plans the expiry of their
+    // objects.
     if view.region().is_some() {
         Plan::default()
     } else {

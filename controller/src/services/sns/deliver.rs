@@ -27,8 +27,8 @@ use crate::limits::WEBHOOK_TIMEOUT;
 use crate::mail::Mail;
 use crate::web;
 
-/// Publishes to a topic on behalf of the rule or schedule group `source_arn`. The target's role must allow it, or the
-/// topic's policy if there is no role.
+/// Publishes to a topic on behalf of the rule or schedule group `source_arn`. The target's role must allow publishing.
+/// If the target has no role, the topic's policy must allow it.
 pub(crate) async fn publish(
     job: &Job,
     region: Option<&Region>,

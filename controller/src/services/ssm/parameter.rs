@@ -1,4 +1,4 @@
-//! The Parameter Store handlers. Values are sealed before they are proposed, and unsealed only when a request needs
+//! The Parameter Store handlers. Values are encrypted before they are proposed, and decrypted only when a request needs
 //! them.
 
 use std::sync::Arc;
@@ -213,7 +213,7 @@ impl Shared {
         self.authenticator.seal(subject, value, &self.parts.entropy)
     }
 
-    /// Decrypts a sealed value from the replicated state.
+    /// Decrypts a value from the replicated state.
     pub(crate) fn unseal(&self, subject: &str, sealed: &[u8]) -> Result<String, ApiError> {
         self.authenticator.unseal(subject, sealed).ok_or_else(|| {
             let text = format!(
@@ -238,7 +238,7 @@ impl Shared {
         decrypted: bool,
     ) -> Result<String, ApiError> {
         if version.kind == ParameterType::SecureString && !decrypted {
-            // Without decryption, return an empty value. The ciphertext is not exposed either.
+            // If the request does not ask for decryption, return an empty value rather than the ciphertext.
             return Ok(String::new());
         }
         self.unseal(&Parameter::seal_of(&known.name), &version.sealed_value)

@@ -21,8 +21,8 @@ const DEFAULT_SECONDS: i32 = 3_600;
 const NAME: std::ops::RangeInclusive<usize> = 2..=64;
 /// The maximum number of managed session policies. Source: STS API, `AssumeRole.PolicyArns`.
 const POLICY_ARNS: usize = 10;
-/// The maximum size of a session's inline policy and policy ARNs together, and separately of its tags. They are part of
-/// the token in every request.
+/// The maximum combined size of a session's inline policy and policy ARNs. The same limit applies separately to its
+/// tags. All of them are part of the token in every request.
 const PACKED_BYTES: usize = 2_048;
 
 /// Creates a session of the role with this ARN. An administrator can assume a role that does not exist in IAM, because

@@ -1,7 +1,7 @@
 //! Serves images of the built-in registry to agents.
 //!
-//! Every call is authorised on its own, so that any controller can continue a download. An instance can read only the
-//! repositories that its own tasks, or the services of its cluster, refer to.
+//! Every call is authorised separately, so that any controller can continue a download. An instance can read a
+//! repository only if one of its own tasks, or a service of its cluster, refers to it.
 
 use berth_model::core::digest::Digest;
 use berth_model::core::error::{ApiError, Exception};

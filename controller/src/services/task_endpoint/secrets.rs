@@ -166,8 +166,8 @@ fn change<'a>(
     overrides?.container_overrides.iter().find(|change| change.name() == container.name())
 }
 
-/// Returns the container's secrets, except those whose variable the task's overrides set. An explicit override wins
-/// over a secret.
+/// Returns the container's secrets. A secret is left out if the task's overrides set the same variable, because an
+/// explicit override takes precedence.
 fn wanted(container: &ecs::ContainerDefinition, overrides: Option<&ecs::TaskOverride>) -> Vec<ecs::Secret> {
     let typed = change(container, overrides).map(|change| &*change.environment).unwrap_or_default();
     let is_typed = |secret: &&ecs::Secret| typed.iter().any(|pair| pair.name() == secret.name());

@@ -79,7 +79,7 @@ impl Reconcilers for Loops {
     }
 }
 
-/// A stub that stores nothing. Tests with real disks cover the log archive.
+/// A stub log archive that stores nothing. Other tests cover the real log archive, on real disks.
 #[async_trait]
 impl LogArchive for Output {
     async fn store(&self, _: peer::StoreLogsRequest) -> Result<(), Unavailable> {

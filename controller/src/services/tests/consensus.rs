@@ -33,7 +33,7 @@ struct Script {
     without_leader: bool,
     /// The term in which this controller believes it leads, and the actual current term.
     leads: Option<(u64, u64)>,
-    /// Committed commands that the local state lacks until the next linearizable read.
+    /// Committed commands that are not applied to the local state until the next linearizable read.
     unseen: Vec<Command>,
     proposed: Vec<Envelope>,
 }
@@ -62,8 +62,8 @@ impl Single {
         applied.reply.map(|outcome| (revision, outcome)).map_err(ProposeError::Rejected)
     }
 
-    /// Simulates concurrent writers. The commands of the first round are applied just before the next proposal, those
-    /// of the second round before the proposal after it, and so on.
+    /// Simulates concurrent writers. The first list of commands in `rounds` is applied just before the next proposal,
+    /// the second list before the proposal after that, and so on.
     pub(super) fn outrun(&self, rounds: impl IntoIterator<Item = Vec<Command>>) {
         self.script.lock().before.extend(rounds);
     }

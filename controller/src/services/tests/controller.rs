@@ -59,8 +59,8 @@ pub(super) struct Controller {
     pub(super) clock: Clock,
     pub(super) hand: ManualClock,
     pub(super) api: Api,
-    /// The log output of the test's thread. Every test captures logs, because `tracing` would disable a span for all
-    /// threads if it first met the span on a thread that does not capture.
+    /// The log output of the test's thread. Every test must capture logs: if `tracing` first meets a span on a thread
+    /// that does not capture, it disables that span for all threads.
     pub(super) logged: Captured,
     registry: Registry,
     channel: Channel,

@@ -25,7 +25,8 @@ fn every_api_package_has_one_definition() {
 fn no_two_services_share_an_aws_name() {
     let mut seen = BTreeSet::new();
     for service in services::aws() {
-        // Both versions of Elastic Load Balancing have one signing name, and differ in their query version.
+        // Both versions of Elastic Load Balancing share a signing name, and differ in the `Version` of their query
+        // requests.
         let is_classic = service.query_version == "2012-06-01";
         let signing_name = if is_classic { "" } else { service.signing_name };
         let names = [signing_name, service.target_prefix, service.query_version];

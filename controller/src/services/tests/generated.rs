@@ -36,7 +36,8 @@ const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/services/tests/gen
 const REGIONS: [&str; 2] = ["us-east-1", "eu-west-1"];
 const CALLS_PER_OPERATION: usize = 5;
 
-/// Operations that would contact a server named in a request, or wait for a part of a controller that this test lacks.
+/// The operations that would contact a server named in the request, or would wait for a controller component that this
+/// test does not run.
 const SKIPPED: [&str; 5] = [
     "AssumeRoleWithWebIdentity",
     "CreatePullThroughCacheRule",
@@ -162,8 +163,8 @@ impl Run {
                 }
                 Err(error) => Err(error),
             };
-            // Only the first round must succeed. Later rounds find the global resources that the first round created
-            // and mutated.
+            // Only the first fuzzing round must succeed. Later rounds find the global resources that the first round
+            // has already created and mutated.
             if let Err(error) = outcome
                 && region == REGIONS[0]
             {

@@ -127,7 +127,8 @@ cases!(
         Answered,
         roles_of_an_upgraded_cluster_are_audited_until_they_are_enforced,
         async |controller| {
-            // Start at feature level 11, the level of data format 2, at which IAM policies are not enforced.
+            // Start at feature level 11, which corresponds to data format 2. IAM policies are not enforced at that
+            // feature level.
             controller.consensus.apply(Command::RaiseLevel(11)).unwrap();
             deny_all_role(&controller, "old").await;
             let mut old = ClustersClient::new(assume(&controller, "old").await);

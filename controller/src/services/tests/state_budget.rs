@@ -1,4 +1,5 @@
-//! Tests that a state over its size budget rejects requests that add to it, while everything else keeps working.
+//! Tests that requests which add data are rejected while the state is over its size budget, and that everything else
+//! keeps working.
 
 use berth_proto::ecs::v1 as pb;
 

@@ -25,8 +25,8 @@ const POLL: Duration = Duration::from_millis(200);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The delays before successive retries. Together they outlast a leader election and an agent's reconnection.
 const RETRY_SECONDS: [u64; 4] = [1, 2, 4, 8];
-/// How long a move waits for an unreachable source host, in order to remove the old copy. Tasks already run on the new
-/// copy.
+/// How long a volume move waits for an unreachable source host in order to remove the old copy. By then, tasks already
+/// run on the new copy.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A volume operation that this controller is running.
@@ -146,8 +146,8 @@ impl Job {
             let Some(operation) = volume.active_operation().filter(|it| it.id == self.operation.id) else {
                 continue;
             };
-            // If nothing was copied, any data on the source is the only copy. Mark it as outdated instead of removing
-            // it.
+            // If nothing was copied, any data on the source host is the only copy. Mark that data as outdated instead
+            // of removing it.
             let action = if operation.checksum.is_empty() { Action::Retire } else { Action::Remove };
             let removed = retry_for(CLEANUP_TIMEOUT, || self.call(from, volume, action, no_input())).await;
             match (removed, &volume.source) {

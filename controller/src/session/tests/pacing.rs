@@ -48,7 +48,7 @@ async fn a_session_sends_its_first_manifest_only_in_its_turn() {
 #[tokio::test(start_paused = true)]
 async fn only_an_actual_name_change_delays_the_next_names_update() {
     let sessions = Box::pin(sessions(Turns::manual().0)).await;
-    // Register enough sessions to reach the maximum broadcast pause.
+    // Register enough sessions to reach the maximum pause between updates that go to every session.
     for number in 0..1_000 {
         let entry = Entry {
             end: CancellationToken::new(),
@@ -70,7 +70,7 @@ async fn only_an_actual_name_change_delays_the_next_names_update() {
     assert!(publish_namespace(&sessions, 2).await >= BROADCAST_PAUSE - NETWORK_PAUSE);
 }
 
-/// Creates a namespace, and returns how long it took until sessions could send it.
+/// Creates a DNS namespace, and returns how long it took until sessions could send it to their agents.
 async fn publish_namespace(sessions: &Sessions, number: u8) -> Duration {
     let name = format!("team-{number}.test");
     let new = NewNamespace {

@@ -1,8 +1,9 @@
 //! Stores blobs in an S3-compatible store, as `PREFIX/CLUSTER/sha256/HEX/EPOCH_TIME_RANDOM`.
 //!
-//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after it listed the bucket.
-//! The cluster id separates installations that share a prefix. The epoch separates a restored installation from the
-//! original, which may still be running. Each records that it is running in `PREFIX/CLUSTER/epochs/EPOCH`.
+//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after the sweep listed the
+//! bucket. The cluster id separates installations that share a prefix. `EPOCH` is the time of the bootstrap or last
+//! restore. It separates a restored installation from the original, which may still be running. Each installation
+//! records that it is running in `PREFIX/CLUSTER/epochs/EPOCH`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,7 +59,8 @@ pub(super) struct Object {
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) blobs: BTreeMap<Digest, Vec<Object>>,
-    /// For each epoch, when its installation last swept the bucket, in Unix milliseconds.
+    /// When each installation last swept the bucket, in Unix milliseconds. Keyed by the time of the installation's
+    /// bootstrap or last restore.
     pub(super) epochs: BTreeMap<i64, i64>,
 }
 
@@ -137,7 +139,8 @@ impl Bucket {
         Ok(listing)
     }
 
-    /// Records in the bucket that the installation with this epoch is still running.
+    /// Records in the bucket that an installation is still running. The installation is identified by the time of its
+    /// bootstrap or last restore.
     pub(super) async fn mark_epoch(&self, epoch_ms: i64) -> Result<(), Error> {
         let key = self.root.clone().join(EPOCHS).join(epoch_ms.to_string());
         self.client.put(&key, PutPayload::from_static(b"running\n")).await.map(drop).map_err(unavailable)

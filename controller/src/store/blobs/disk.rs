@@ -32,7 +32,7 @@ use crate::budget::Space;
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";
 const ALGORITHMS: [&str; 2] = ["sha256", "sha512"];
-/// A marker file whose modification time is the start of the last complete scrub.
+/// A marker file whose modification time is the start of the last complete scrub (a verification of all blobs).
 const SCRUBBED: &str = "scrubbed";
 
 pub(super) struct Disk {
@@ -293,7 +293,8 @@ impl Disk {
         let (disk, digest, inode) = (Arc::clone(self), digest.clone(), opened.stamp.0);
         blocking(move || {
             let remove = |now: &Metadata| {
-                // Mark the blob as damaged under the lock, so that the commit which repairs it sees the mark.
+                // Mark the blob as damaged while holding the lock, so that a commit that repairs the blob knows about
+                // the damage.
                 let is_same = now.ino() == inode;
                 if is_same {
                     disk.damaged.lock().insert(digest.clone());
@@ -310,7 +311,7 @@ impl Disk {
         .await
     }
 
-    /// Returns when the last complete scrub began, in Unix milliseconds.
+    /// Returns when the last complete verification of all blobs began, in Unix milliseconds.
     pub(super) fn scrubbed_ms(&self) -> Option<i64> {
         fs::metadata(self.data_dir.join(ROOT).join(SCRUBBED)).ok().as_ref().map(modified_ms)
     }

@@ -25,17 +25,17 @@ use super::{ByteStream, Error, Stored, blocking, file};
 pub(super) struct Draft {
     disk: Arc<Disk>,
     path: PathBuf,
-    /// The draft's file. `None` only during `drop`.
+    /// The file of the upload in progress. `None` only during `drop`.
     file: Option<Arc<File>>,
     length: AtomicU64,
     progress: Mutex<Progress>,
-    /// Set when the draft is installed or discarded. After that, the file is not written again.
+    /// Set when the upload's file is installed as a blob or discarded. After that, the file is not written again.
     is_closed: AtomicBool,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// A guard for exclusive write access to a draft. Blocking jobs hold a clone, so the next writer waits for the last
-/// write of a cancelled request.
+/// A guard for exclusive write access to the file of an upload. Blocking jobs hold a clone, so the next writer waits
+/// for the last write of a cancelled request.
 #[derive(Clone)]
 pub(super) struct Turn {
     draft: Arc<Draft>,
@@ -44,7 +44,7 @@ pub(super) struct Turn {
 
 struct Progress {
     hasher: Hasher,
-    /// The draft's length when the last background sync started. `sync` receives that sync's result.
+    /// The upload's length when the last background sync started. `sync` receives that sync's result.
     synced: u64,
     sync: Option<mpsc::Receiver<io::Result<()>>>,
 }
@@ -101,7 +101,7 @@ impl Draft {
         Ok(Turn { draft: Arc::clone(self), _guard: Arc::new(guard) })
     }
 
-    /// Deletes the draft's file and frees its space, unless it was installed as a blob.
+    /// Deletes the upload's file and frees its space, unless it was installed as a blob.
     pub(super) async fn discard(self: &Arc<Self>) {
         let draft = Arc::clone(self);
         let discard = move || {
@@ -149,7 +149,7 @@ impl Draft {
         sync.map_or(Ok(()), |sync| sync.recv().map_err(io::Error::other)?)
     }
 
-    /// Closes and deletes the draft if `result` is an error, because the file's content is unknown after a disk
+    /// Closes and deletes the upload's file if `result` is an error, because the file's content is unknown after a disk
     /// failure.
     fn close_on_error(&self, result: io::Result<()>) -> io::Result<()> {
         if result.is_err() && !self.is_closed.swap(true, Ordering::SeqCst) {
@@ -163,8 +163,8 @@ impl Drop for Draft {
     fn drop(&mut self) {
         self.disk.metrics().upload_bytes.dec_by(signed(self.length()));
         let (path, file) = ((!self.is_closed()).then(|| self.path.clone()), self.file.take());
-        // Release the file on a blocking thread: freeing a large file's blocks is slow, at the unlink or at the last
-        // close.
+        // Release the file on a blocking thread. Freeing a large file's blocks is slow, and happens when the file is
+        // unlinked or last closed.
         let release = move || drop((path.map(fs::remove_file), file));
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(release)),
@@ -180,8 +180,8 @@ impl Turn {
         &self.draft
     }
 
-    /// Appends `body` to the draft. If the body is interrupted, the bytes that arrived are retained. Any other error
-    /// discards the draft.
+    /// Appends `body` to the upload. If the body is interrupted, the bytes that arrived are retained. Any other error
+    /// discards the upload.
     pub(super) async fn append(&self, mut body: ByteStream) -> Result<u64, Error> {
         let mut batch = Batch::receive(&mut body).await;
         loop {
@@ -195,7 +195,7 @@ impl Turn {
         }
     }
 
-    /// Returns the draft's digest and size. If the digest differs from `expected`, discards the draft and returns an
+    /// Returns the upload's digest and size. If the digest differs from `expected`, discards the upload and returns an
     /// error.
     pub(super) async fn identify(&self, expected: Option<&Digest>) -> Result<Stored, Error> {
         let (size, hasher) = (self.draft.length(), self.draft.progress.lock().hasher.clone());
@@ -211,7 +211,7 @@ impl Turn {
         Ok(Stored { digest, size })
     }
 
-    /// Syncs the draft's content to disk.
+    /// Syncs the upload's content to disk.
     pub(super) async fn sync(&self) -> Result<(), Error> {
         let turn = self.clone();
         let sync = move || {
@@ -221,7 +221,7 @@ impl Turn {
         blocking(sync).await.map_err(Error::disk)
     }
 
-    /// Installs the synced draft on this controller's disk as the blob with this digest.
+    /// Installs the upload's synced file on this controller's disk as the blob with this digest.
     pub(super) async fn install(&self, digest: &Digest) -> Result<(), Error> {
         let (turn, digest) = (self.clone(), digest.clone());
         let install = move || {

@@ -34,7 +34,7 @@ pub(super) const CHUNK_BYTES: usize = 128 << 10;
 pub(super) const VERIFY_FIRST_BYTES: u64 = 4 << 20;
 /// For this long after a verification, reads of an unchanged blob file do not hash it again.
 pub(super) const VERIFIED_FOR: Duration = Duration::from_secs(3_600);
-/// Among the reads of a large blob that start within this time, only the first verifies its digest.
+/// If several reads of a large blob start within this time, only the first read verifies the blob's digest.
 pub(super) const VERIFY_TURN: Duration = Duration::from_secs(60);
 /// The maximum read rate of the scrub, which verifies all blobs in the background.
 pub(super) const SCRUB_BYTES_PER_SECOND: u64 = 32 << 20;

@@ -126,7 +126,7 @@ impl Peer {
         let call = client.has_blobs(pb::HasBlobsRequest { blobs: blobs.iter().map(to_blob).collect() });
         let call = async {
             match call.await {
-                // Older versions reject a peer's call to an unknown path with `PermissionDenied`.
+                // Older controller versions reject a peer's call to an unknown gRPC path with `PermissionDenied`.
                 Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
                     Ok(Response::new(pb::HasBlobsResponse { present: vec![false; blobs.len()] }))
                 }

@@ -86,8 +86,8 @@ impl Store {
                 Err(_) => {}
             }
         }
-        // The blob is lost only if a majority lacks it, because every majority includes a controller that acknowledged
-        // it.
+        // The blob is lost only if a majority of the controllers lacks it, because every majority includes a controller
+        // that acknowledged storing it.
         denials < needed
     }
 

@@ -21,13 +21,14 @@ use super::metrics::signed;
 use super::{Error, Store, Stored, blocking};
 use crate::raft::Consensus;
 
-/// The minimum time between two comparisons of the referenced blobs with the disk. Commits do not wait for it.
+/// The minimum time between two comparisons of the referenced blobs with the disk. Committing an upload does not wait
+/// for a comparison.
 const PAUSE: Duration = Duration::from_secs(1);
-/// With many blobs, the pause between comparisons is this multiple of the time that the last one took.
+/// With many blobs, the pause between two comparisons with the disk is this multiple of the last comparison's duration.
 const PAUSE_FACTOR: u32 = 100;
 /// The maximum delay before a failed blob copy is retried.
 const RETRY_CAP: Duration = Duration::from_secs(30);
-/// How often the scrub task checks whether a scrub is due.
+/// How often the scrub task checks whether it is time to verify all blobs on the disk again.
 const SCRUB_POLL: Duration = Duration::from_secs(600);
 
 /// The problems that were last logged, so that a lasting problem is logged only once.
@@ -81,7 +82,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
         tokio::select! {
             // Cancel-safe: `changed` marks a view as seen only when it completes.
             changed = views.changed() => if changed.is_err() { return },
-            // Cancel-safe: the next round checks the disk even if this notification is lost.
+            // Cancel-safe: the next iteration checks the disk even if this notification is lost.
             () = disk.lost.notified() => {}
         }
     }
@@ -127,8 +128,8 @@ pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std:
     result
 }
 
-/// Returns the referenced blobs that are on the disk if `on_disk` is set, and otherwise the missing ones. Empty blobs
-/// are never read, so they do not count as missing.
+/// If `on_disk` is set, returns the referenced blobs that are on the disk. Otherwise returns those that are missing
+/// from it. Empty blobs are never read, so they do not count as missing.
 async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<Stored> {
     if on_disk && disk.is_empty() {
         return Vec::new();
@@ -213,8 +214,8 @@ impl Store {
         left == 0
     }
 
-    /// Uploads the given blobs from the disk to the bucket, unless it has them. Returns whether the bucket now has all
-    /// of them.
+    /// Uploads the given blobs from the disk to the bucket, skipping those that are already there. Returns whether the
+    /// bucket now has all of them.
     async fn move_to_bucket(
         &self,
         disk: &Arc<Disk>,

@@ -1,7 +1,7 @@
 //! Replicates a blob to a majority of the controllers' disks.
 //!
-//! The committing controller offers its draft, and the other controllers copy it. It installs its own copy last, so a
-//! failed commit leaves no blob on its disk.
+//! The committing controller offers the file of its upload, and the other controllers copy that file. The committing
+//! controller installs its own copy last, so a failed commit leaves no blob on its disk.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,7 +27,7 @@ pub(super) struct Copying {
     incoming: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// A guard that stops offering a draft to other controllers when it is dropped.
+/// A guard that stops offering an upload's file to other controllers when it is dropped.
 struct Offer<'a>(&'a Copying, Arc<File>);
 
 /// Writes a blob to this controller's disk, without replicating it.
@@ -98,8 +98,8 @@ impl Drop for Offer<'_> {
 // === impl Store ===
 
 impl Store {
-    /// Replicates a draft, and returns once the blob is durable on this controller and on a majority of the voters. The
-    /// other copies continue in the background.
+    /// Replicates an upload as a blob, and returns once the blob is durable on this controller and on a majority of the
+    /// voters. Copying to the other controllers continues in the background.
     pub(super) async fn replicate(&self, turn: &Turn, blob: &Stored) -> Result<(), Error> {
         let group = self.peers.group();
         let _offer = self.copying.offer(blob, turn.draft().file());

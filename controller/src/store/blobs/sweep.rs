@@ -1,9 +1,9 @@
 //! The sweep, which deletes blobs that the state does not reference.
 //!
 //! A blob is deleted if two consecutive sweeps found it unreferenced in a linearizable view, and its last commit is
-//! older than the grace period. The time is read before the view, so a commit that appears old enough had the whole
-//! grace period to get its command into that view. A later commit is either seen under the disk's lock, or has a
-//! different key in the bucket.
+//! older than the grace period. The time is read before the view. So if a commit appears old enough, its command had
+//! the whole grace period to get into that view. A later commit is safe too: on disk, the sweep sees it under the
+//! disk's lock, and in the bucket it has a different key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,7 +79,8 @@ impl Blobs {
 }
 
 impl BucketSweeper {
-    /// Sweeps once. `now_ms` is expiry time, and must have been read before the linearized `view`.
+    /// Deletes unreferenced blobs from the bucket once. `now_ms` comes from the expiry clock, which ignores long
+    /// forward jumps. It must have been read before the linearized `view`.
     pub(crate) async fn sweep(&mut self, now_ms: i64, view: View) -> Result<(), Error> {
         match (&self.store.bucket, Basis::of(&self.store, now_ms, view).await) {
             (Some(bucket), Some(basis)) => self.sweeper.sweep_bucket(&self.store, bucket, &basis).await,
@@ -98,7 +99,7 @@ impl Drop for BucketSweeper {
 // === impl Basis ===
 
 impl Basis {
-    /// `None` before the installation is bootstrapped, when every blob would look unreferenced.
+    /// Returns `None` before the installation is bootstrapped, when every blob would look unreferenced.
     async fn of(store: &Store, now_ms: i64, view: View) -> Option<Self> {
         if view.cluster_id().is_empty() {
             return None;
@@ -116,7 +117,8 @@ impl Basis {
 
     /// Returns the bucket objects that may be deleted: unreferenced blobs, and older copies of referenced blobs.
     pub(super) fn surplus(&self, listing: &Listing) -> BTreeSet<Path> {
-        // Leave another epoch's objects alone until its installation has been inactive for `RESTORE_HOLD`.
+        // An object with a different epoch (time of bootstrap or restore) belongs to another installation. Leave it
+        // alone until that installation has been inactive for `RESTORE_HOLD`.
         let is_ours = |copy: &&Object| {
             let seen = listing.epochs.get(&copy.epoch_ms).copied().unwrap_or(0);
             copy.epoch_ms == self.epoch_ms
@@ -166,8 +168,8 @@ impl Sweeper {
             } else if let Some(bucket) = &store.bucket
                 && bucket.has(&Stored { digest: digest.clone(), size: basis.referenced[&digest] }).await?
             {
-                // Delete the local file only in the next sweep. A bucket sweep with an older view may be about to
-                // delete the bucket's copy.
+                // Delete the local file only in the next sweep. A sweep of the bucket that started from an earlier view
+                // of the state may be about to delete the bucket's copy.
                 self.moved.insert(digest.clone());
                 if moved.contains(&digest) {
                     blocking(move || disk.remove_if(&digest, |_| true)).await.map_err(Error::disk)?;

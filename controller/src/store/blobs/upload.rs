@@ -1,5 +1,5 @@
-//! The table of uploads that this controller stages. Uploads do not survive a restart, because their hash state is in
-//! memory.
+//! The table of the uploads in progress on this controller. Uploads do not survive a restart, because their hash state
+//! is in memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,7 +22,7 @@ const EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 /// How long a request for an upload's offset waits for an interrupted append to finish.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// Identifies an upload and the controller that stages it. Formatted like a UUID.
+/// Identifies an upload and the controller that holds it. Formatted like a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UploadId {
     pub(super) controller: u64,
@@ -102,7 +102,7 @@ impl Table {
         Ok(Arc::clone(&upload.draft))
     }
 
-    /// Removes an upload from the table if its draft was installed or discarded.
+    /// Removes an upload from the table if its file was installed as a blob or discarded.
     fn release(&self, id: UploadId, draft: &Draft) {
         if draft.is_closed() {
             self.uploads.lock().remove(&id);
@@ -184,7 +184,7 @@ impl Store {
         stored
     }
 
-    /// Stores a draft as a durable blob. The draft stays open only after a failure that can be retried.
+    /// Stores an upload as a durable blob. The upload stays open only after a failure that can be retried.
     async fn finish(&self, turn: &Turn, expected: Option<&Digest>) -> Result<Stored, Error> {
         let (blob, draft) = (turn.identify(expected).await?, turn.draft());
         let stored = match &self.bucket {

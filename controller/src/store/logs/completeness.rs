@@ -18,8 +18,8 @@ const fn most_without(voters: u32) -> u32 {
     voters.saturating_sub(1) / 2
 }
 
-/// Returns whether the disks with the marks in `heard` together hold every acknowledged event. `voters` is the current
-/// number of voters, and `silent` the number of voters that did not respond.
+/// Returns whether the responding disks together hold every acknowledged event. `heard` has each disk's completeness
+/// status, `voters` is the current number of voters, and `silent` is the number of voters that did not respond.
 pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: usize, silent: usize) -> bool {
     let (mut whole, mut most) = (0, u32::try_from(voters).unwrap_or(u32::MAX));
     for mark in heard.into_iter().filter(|mark| mark.is_whole) {
@@ -29,7 +29,8 @@ pub(super) fn is_enough<'a>(heard: impl IntoIterator<Item = &'a Mark>, voters: u
     silent == 0 || whole > most_without(most)
 }
 
-/// Returns a disk's completeness mark updated for a cluster of `voters` voters, or `None` if the mark does not change.
+/// Returns a disk's completeness status (`Mark`) updated for a cluster of `voters` voters, or `None` if it does not
+/// change.
 pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     let voters = u32::try_from(voters).unwrap_or(u32::MAX);
     let since = if mark.voters_since == 0 { 0 } else { mark.voters_since.max(voters) };
@@ -37,8 +38,9 @@ pub(super) fn seen(mark: &Mark, voters: usize) -> Option<Mark> {
     (seen != *mark).then_some(seen)
 }
 
-/// Returns whether a disk must copy events from other controllers. It may lack events from before it became a voter, or
-/// from a time with more voters, when more disks could miss a write.
+/// Returns whether a disk must copy events from other controllers. It may lack events from before its controller became
+/// a voter. It may also lack events from a time when the cluster had more voters, because more disks could then miss a
+/// write.
 pub(super) fn is_behind(mark: &Mark, voters: usize) -> bool {
     !mark.is_whole || usize::try_from(mark.voters).is_ok_and(|most| most > voters)
 }

@@ -1,8 +1,8 @@
 //! Copies the log archive from one disk to another, page by page, in the order in which events arrived.
 //!
 //! An event is identified by its position, so applying a page twice adds nothing. Before the first page, the source
-//! disk learns which membership the copy is for, and from then on rejects writes for older memberships. So every
-//! acknowledged event that is not in the pages was written for a membership in which the copying controller is a voter.
+//! disk learns which Raft membership the copy is for. From then on it rejects writes for older memberships. So if an
+//! acknowledged event is not in the pages, it was written when the copying controller was already a voter.
 
 use std::ops::Bound;
 
@@ -35,8 +35,8 @@ pub(super) fn page(inner: &Inner, from: Option<Cursor>) -> Result<pb::CopyLogsRe
             number => match inner.slices.from(number) {
                 None => break None,
                 Some((found, slice)) => {
-                    // The slice that the cursor points into was dropped as the oldest. Continue at the start of the
-                    // next slice.
+                    // The slice (arrival-time partition) that the cursor points into has been dropped as the oldest.
+                    // Continue at the start of the next slice.
                     if found > number {
                         at = Cursor { slice: found, ..Cursor::default() };
                     }

@@ -35,7 +35,7 @@ pub(super) struct Files {
     path: PathBuf,
     most_bytes: u64,
     opened: RwLock<Option<Arc<Inner>>>,
-    /// The disk's completeness mark, copy progress and other metadata.
+    /// The disk's completeness status, copy progress and other metadata.
     pub(super) known: Arc<RwLock<Known>>,
     reads: Semaphore,
 }
@@ -53,11 +53,12 @@ pub(super) struct Inner {
     pub(super) known: Arc<RwLock<Known>>,
 }
 
-/// A disk's metadata: its completeness mark, the oldest accepted membership, copy progress and log group sizes.
+/// A disk's metadata: its completeness status, the oldest Raft membership that it accepts writes for, copy progress and
+/// log group sizes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) mark: pb::LogArchiveMark,
-    /// The lowest accepted membership number. Writes for older memberships are rejected.
+    /// The lowest accepted Raft membership number. Writes for older memberships are rejected.
     pub(super) least_membership: u64,
     /// The progress of the copy from each other controller, keyed by controller id.
     pub(super) copied: BTreeMap<u64, pb::LogCopyProgress>,
@@ -138,7 +139,7 @@ impl Disk {
         request: pb::ReadLogEventsRequest,
     ) -> Result<pb::ReadLogEventsResponse, fjall::Error> {
         self.look(move |inner| {
-            // Take the completeness mark first: a disk that becomes complete during the read was incomplete when the
+            // Read the completeness status first: a disk that becomes complete during the read was incomplete when the
             // read began.
             let mark = Some(inner.mark());
             Ok(pb::ReadLogEventsResponse { mark, ..read::events(inner, &request)? })
@@ -183,7 +184,7 @@ impl Disk {
         self.files.kind.name()
     }
 
-    /// Returns the completeness mark, which describes the events that this disk may lack.
+    /// Returns the disk's completeness status, which describes the events that this disk may lack.
     pub fn mark(&self) -> pb::LogArchiveMark {
         self.files.known.read().mark
     }
@@ -262,7 +263,7 @@ impl Files {
         Space::of(&self.path)
     }
 
-    /// Returns how many bytes the archive's slices may currently use.
+    /// Returns how many bytes the archive's events may currently use.
     pub(super) fn allowance(&self, space: Space, used: u64) -> u64 {
         self.kind.allowance(space, used, self.most_bytes)
     }
@@ -340,8 +341,8 @@ impl Inner {
 // === impl Known ===
 
 impl Known {
-    /// Loads a disk's metadata. An existing archive without a completeness mark predates marks. It belonged to a voter
-    /// and was never a copy target, so it counts as complete.
+    /// Loads a disk's metadata. An existing archive without a completeness status was written by a release that did not
+    /// record one. Such an archive belonged to a voter and was never the target of a copy, so it counts as complete.
     fn read(facts: &Keyspace, is_new: bool) -> Result<Self, fjall::Error> {
         let without_mark = pb::LogArchiveMark { is_whole: !is_new, ..Default::default() };
         let mut known = Self { mark: without_mark, ..Self::default() };

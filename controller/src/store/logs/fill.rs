@@ -80,14 +80,14 @@ pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
     }
 }
 
-/// Updates the disk's completeness mark for the current voters, and copies from the other controllers if the disk may
+/// Updates the disk's completeness status for the current voters, and copies from the other controllers if the disk may
 /// lack events.
 async fn round(disk: &Disk, others: &impl Others) -> Result<(), Stopped> {
     let voters = others.voters();
     let mark = disk.mark();
     if !voters.has_this {
         // A non-voter receives no writes, so its disk stops being complete. If no voter is known yet, the membership is
-        // unknown and the mark is left alone.
+        // unknown, so the completeness status is left unchanged.
         if mark.is_whole && !voters.others.is_empty() {
             disk.order(Change::Mark(Mark::default())).await?;
         }
@@ -131,7 +131,7 @@ async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), 
     failure.map_or(Ok(()), Err)
 }
 
-/// Returns whether enough voters have been copied in full for this disk to hold every acknowledged event.
+/// Returns whether this disk has fully copied the archives of enough voters to hold every acknowledged event.
 fn is_done(disk: &Disk, voters: &Voters) -> bool {
     let copied = disk.copied();
     let complete = |id: &u64| copied.get(id).filter(|progress| progress.next.is_none())?.mark;

@@ -76,7 +76,7 @@ pub(super) fn streams(lists: Vec<Vec<pb::LogStreamRecord>>) -> Vec<pb::LogStream
     by_name.into_values().collect()
 }
 
-/// Returns the largest reported size of each log group, because a controller that was down stores too little. Returns
+/// Returns the largest reported size of each log group, because a controller that was down lacks some events. Returns
 /// `None` if no controller has measured the groups yet.
 pub(super) fn sizes(answers: Vec<pb::MeasureLogGroupsResponse>) -> Option<Vec<u64>> {
     let known = answers.into_iter().map(|answer| answer.bytes).filter(|bytes| !bytes.is_empty());

@@ -26,8 +26,8 @@ use crate::store::logs::LogArchive;
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a controller to respond to a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a read that already has a complete majority waits for the remaining controllers, which may hold events that
-/// only a minority stored.
+/// How long a read waits for the remaining controllers once a majority has given a complete result. They may hold
+/// events that only a minority stored.
 const STRAGGLERS: Duration = Duration::from_millis(200);
 
 /// How long a read waits for the remaining controllers if the majority that responded may lack events.
@@ -178,8 +178,8 @@ impl LogArchive for Quorum {
         }
         drop(sender);
         let (mut kept, mut failure) = (0, Unavailable("no controller is available".into()));
-        // A controller that is too old to support this archive counts towards the majority if another controller stored
-        // the events: it copies them once it is upgraded.
+        // A controller that is too old to support this archive still counts towards the majority, provided that another
+        // controller stored the events. The old controller copies them once it is upgraded.
         let mut is_on_disk = false;
         while let Some(answer) = answers.recv().await {
             match answer {
@@ -245,7 +245,8 @@ impl LogArchive for Quorum {
                     .boxed()
             };
             let (answers, _) = self.ask(here, there).await?;
-            // Streams beyond the earliest end of a partial list are dropped here and requested again in the next round.
+            // If some controllers returned partial lists, drop the streams after the point where the first of those
+            // lists ends. They are requested again in the next iteration.
             let ends = answers.iter().filter(|answer| answer.is_partial);
             let end = ends.filter_map(|answer| answer.streams.last().map(|last| last.name.clone())).min();
             found.extend(merge::streams(answers.into_iter().map(|answer| answer.streams).collect()));
@@ -287,9 +288,9 @@ impl Others for Quorum {
     }
 }
 
-/// A response that carries the completeness mark of the disk that it was read from.
+/// A response that carries the completeness status of the disk that it was read from.
 trait Marked {
-    /// Returns the completeness mark, which describes the events that the responding disk may lack.
+    /// Returns the responding disk's completeness status, which describes the events that it may lack.
     fn mark(&self) -> pb::LogArchiveMark;
 }
 
@@ -313,7 +314,7 @@ impl Marked for pb::MeasureLogGroupsResponse {
     }
 }
 
-/// The completeness mark assumed for responses from controller versions that predate marks.
+/// The completeness status assumed for responses from controller versions that do not report one.
 const UNMARKED: pb::LogArchiveMark = pb::LogArchiveMark { is_whole: true, voters: 0, voters_since: 0 };
 
 fn unavailable(error: impl std::fmt::Display) -> Unavailable {

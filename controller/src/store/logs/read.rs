@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::limits::{ARCHIVE_LOOKED_AT_BYTES, ARCHIVE_LOOKED_FOR, ARCHIVE_STREAMS_PER_LIST};
 
-/// One input of the merge: the events of one stream in one slice.
+/// One input of the merge: the events of one stream in one slice (arrival-time partition) of the archive.
 struct Source {
     /// The index of the stream in the list of streams being read.
     stream: usize,
@@ -82,7 +82,8 @@ pub(super) fn events(
             answer.is_partial = true;
             break;
         }
-        // Skip a duplicate: an event that was resent after its slice was closed is stored in two slices.
+        // Skip a duplicate. If an event is resent after a new slice of the archive was started, it is stored in both
+        // slices.
         if last.replace((head.stream, head.at)) == Some((head.stream, head.at)) {
             continue;
         }

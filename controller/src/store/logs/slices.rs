@@ -13,8 +13,8 @@ const SLICES: u64 = 16;
 /// The minimum size at which a slice is closed, however little space the archive has.
 const LEAST_BYTES: u64 = 1 << 20;
 
-/// A slice's memtable, which buffers the newest events in memory, gets the archive's maximum size divided by this
-/// number, clamped to the bounds below.
+/// The size of a slice's memtable is the archive's maximum size divided by this number, clamped to the bounds below.
+/// The memtable buffers the newest events in memory.
 const MEMTABLE_PART: u64 = 64;
 const MOST_MEMTABLE_BYTES: u64 = 8 << 20;
 const LEAST_MEMTABLE_BYTES: u64 = 256 << 10;

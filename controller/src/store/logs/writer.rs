@@ -40,7 +40,7 @@ pub enum WriteError {
         /// The disk space that must stay free, in bytes.
         reserve: u64,
     },
-    /// The membership has changed, so a majority of the old members is not a quorum any more.
+    /// The Raft membership has changed, so a majority of the old members is no longer a quorum.
     #[error(
         "the cluster membership has changed: the write is for membership {membership}, and the minimum is \
          {least}"
@@ -60,7 +60,8 @@ pub(super) enum Change {
     Copy(Page),
     /// Raises the lowest accepted membership number. Later writes for an older membership are rejected.
     LeastMembership(u64),
-    /// Sets the disk's completeness mark. Also clears the copy progress, unless the mark shows a copy under way.
+    /// Sets the disk's completeness status. Also clears the copy progress, unless the status shows that a copy is under
+    /// way.
     Mark(pb::LogArchiveMark),
     /// Removes expired events and streams.
     Expire(Expiry),
@@ -177,8 +178,8 @@ impl Writer {
     }
 }
 
-/// Writes a batch of changes, unless it adds events and the remaining space is reserved for Raft. After a disk error,
-/// closes the database so that the next write reopens it.
+/// Writes a batch of changes. A batch that adds events is rejected if the remaining space is reserved for Raft. After a
+/// disk error, closes the database so that the next write reopens it.
 fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), WriteError> {
     let result = files.open().map_err(WriteError::from).and_then(|inner| {
         let adds = |change: &Change| matches!(change, Change::Store(_) | Change::Copy(_));
@@ -195,8 +196,8 @@ fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), W
     result
 }
 
-/// Drops the oldest slices if the archive is too large or the disk too full. Returns an error if the free space is
-/// still below the reserve.
+/// Drops the oldest slices of events if the archive is too large or the disk too full. Returns an error if the free
+/// space is still below the required reserve.
 fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     let failed = |error: std::io::Error| WriteError::from(fjall::Error::from(error));
     let space = files.space().map_err(failed)?;
@@ -440,7 +441,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Estimates the bytes of a stream that remain on disk, assuming that each dropped slice held an equal share.
+/// Estimates how many bytes of a stream remain on disk. Assumes that each dropped slice of the archive held an equal
+/// share of the stream.
 fn held(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
     let slices = record.last_slice.saturating_sub(record.first_slice) + 1;
     let left = (record.last_slice + 1).saturating_sub(oldest.max(record.first_slice));

@@ -1,4 +1,4 @@
-//! Copies the metrics that a controller missed while it was down or unreachable from the other controllers.
+//! Fetches from the other controllers the metrics that this controller missed while it was down or unreachable.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::{KEPT, MetricStore, Mode, minute};
 use crate::limits::COPIED_METRICS;
 use crate::raft::Consensus;
 
-/// The interval at which the newest block is fetched again, because a controller that was briefly unreachable lacks
-/// part of it.
+/// The interval at which the newest block of metrics is fetched again, because a controller that was briefly
+/// unreachable lacks part of that block.
 const PERIOD: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The delay before a retry when no other controller responds.
@@ -80,8 +80,8 @@ impl MetricStore {
         }
     }
 
-    /// Merges copied data points into the store: those for minutes that are missing here, or that have fewer samples
-    /// here.
+    /// Merges data points copied from another controller into the store. A copied point is used only if this store
+    /// lacks its minute, or has fewer samples for it.
     pub(super) fn complete(&self, key: &Key, block: u32, minutes: Minutes) {
         let first = block * MINUTES;
         let known = self.minutes(key, first, first + MINUTES);

@@ -20,7 +20,8 @@ use crate::budget::Space;
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
 const PERIOD: Duration = Duration::from_secs(10);
-/// How many minutes late a data point may arrive. A block is written only after this delay.
+/// The maximum delay, in minutes, with which a data point may arrive. A block file is written only after this delay has
+/// passed.
 const LATE: u32 = 60;
 /// The minimum interval between log messages about failed disk writes.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
@@ -85,7 +86,7 @@ type Closing = BTreeMap<u32, BTreeMap<Key, BTreeMap<u32, Stats>>>;
 // === impl MetricStore ===
 
 impl MetricStore {
-    /// Runs one maintenance round at the minute `now`: journals new data points, moves older ones into blocks, and
+    /// Runs the maintenance once, at the minute `now`: journals new data points, moves older ones into blocks, and
     /// deletes expired data.
     pub fn tidy(&self, now: u32) -> io::Result<()> {
         let oldest = now.saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX));
@@ -93,7 +94,7 @@ impl MetricStore {
             self.0.head.lock().forget(oldest);
             return Ok(());
         };
-        // When the disk is full, metrics are given up first: delete the oldest block.
+        // When the disk is full, metrics are the first data to be sacrificed, so delete the oldest block file.
         if Space::of(folder)?.is_used_up() {
             if let Some((_, path)) = blocks(folder)?.pop_first() {
                 std::fs::remove_file(path)?;

@@ -31,8 +31,8 @@ impl Quotas {
         }
     }
 
-    /// Returns by how much a new metric would exceed its quota, or 0 if it fits. Per-task metrics may fill only half of
-    /// the built-in or namespace quota.
+    /// Returns by how much a new metric would exceed its quota, or 0 if it fits. Per-task metrics may use only half of
+    /// the quota for built-in metrics, or half of a namespace's quota.
     pub(super) fn excess(&self, key: &Key) -> usize {
         let over = |used: usize, limit: usize| (used + weight(key)).saturating_sub(limit);
         let share = if key.is_of_task() { 2 } else { 1 };

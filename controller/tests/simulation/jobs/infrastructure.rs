@@ -1,4 +1,5 @@
-//! The same faults in the jobs that need more than the API: ACME, machine drivers, volumes, key rotation, remote write and the bucket.
+//! Tests panics and hangs in the jobs that need more setup than API calls: ACME, machine drivers, volumes, key
+//! rotation, remote write and the blob bucket.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::world::{HOME, SECOND_REGION, Setup, World, simulate, until};
 
 pub(super) const FAULTY_DRIVER: &str = "faulty";
 
-/// The jobs that get a faulty key and a healthy one.
+/// The jobs that get two resources to work on: one with an injected fault, and one without.
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
-/// The planners. They are pure functions, and `process::reconcile` tests their quarantine.
+/// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
 const PLANNERS: [&str; 14] = [
     "service",
     "queue",
@@ -41,7 +42,8 @@ const PLANNERS: [&str; 14] = [
     "reaper",
 ];
 
-/// The longest timeout of these jobs: that of the machine jobs, which adds up the timeouts of all calls of a driver.
+/// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
+/// calls to a driver.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(1440);
 
 /// A machine driver whose machines start at once, and never join.
@@ -108,7 +110,7 @@ async fn check(world: &World, delay: Duration, error: &str) {
         assert!([&jobs[..], &JOBS, &PLANNERS].concat().contains(&name), "no fault is planted in {name}");
     }
     IS_REPAIRED.store(true, Ordering::Relaxed);
-    // After a hang the retry hangs too, so its recovery would only double the length of the test.
+    // After a hang, the retry hangs too. Checking recovery in that case would only double the length of the test.
     if delay.is_zero() {
         jobs.retain(|job| *job != "blob-sweep");
         await_rounds(&jobs, true).await;

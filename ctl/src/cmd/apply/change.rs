@@ -51,7 +51,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The registered task definition revisions that match the file, keyed by family.
     pub(super) definitions: BTreeMap<String, ecs::TaskDefinition>,
-    /// The services that are redeployed because a dependency is.
+    /// The services that are redeployed because one of their dependencies is redeployed.
     pub(super) restarted: BTreeSet<String>,
     /// The services whose task definition changes.
     redefined: BTreeSet<String>,
@@ -124,8 +124,8 @@ impl Plan {
         self.steps.push(Step { kind, resource, name: name.to_owned() });
     }
 
-    /// Compares a task definition with the registered revisions. Prefers the running revision, so that a revision that
-    /// was never deployed causes no restart.
+    /// Compares a task definition with the registered revisions. Prefers a match with the running revision, so that
+    /// registering a revision without deploying it causes no restart.
     async fn compare_definition(
         &mut self,
         session: &Session,

@@ -25,7 +25,7 @@ use load::Project;
 pub(super) use volumes::bare_volumes;
 
 const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
-/// The keys of a Compose service that are not container settings. [`container::KEYS`] lists those.
+/// The keys of a Compose service other than its container settings, which are listed in [`container::KEYS`].
 const SERVICE_KEYS: &[&str] = &[
     "build",
     "container_name",
@@ -43,7 +43,7 @@ const SERVICE_KEYS: &[&str] = &[
     "volumes_from",
 ];
 
-/// The ECS cluster that a Compose project is mapped for, and the options that affect the mapping.
+/// The ECS cluster that a Compose project is converted for, and the options that affect the conversion.
 #[derive(Debug)]
 pub(super) struct Target {
     /// The prefix of the project's ECS service names.
@@ -57,7 +57,7 @@ pub(super) struct Target {
     pub(super) may_build: bool,
 }
 
-/// A service, network or volume that is being mapped.
+/// A Compose service, network or volume that is being converted to ECS resources.
 struct Scope<'a> {
     project: &'a Project,
     target: &'a Target,
@@ -193,8 +193,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Checks the keys of a mapping: adds a note for keys in `no_effect`, and rejects keys that are in neither `obeyed`
-    /// nor `no_effect`.
+    /// Checks the keys of a YAML mapping. Keys in `obeyed` are accepted, keys in `no_effect` get a note, and all others
+    /// are rejected.
     fn keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
         for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
         {

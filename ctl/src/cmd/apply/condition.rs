@@ -17,14 +17,15 @@ use crate::view::service::primary;
 use crate::wait::POLL;
 use crate::wait::machines::Machines;
 
-/// A service that could be either a job or a server is assumed to be a server once it has run this long.
+/// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
+/// long.
 const SETTLED_MS: i64 = 20_000;
 /// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
 const HEALTHY_MS: i64 = 5_000;
 /// The number of failures per desired task after which a wait gives up, unless the restart policy has its own limit.
 const ATTEMPTS: usize = 5;
 
-/// Performs all waits of one `berth apply` run, under a shared deadline.
+/// Waits for the service conditions of one `berth apply` run, under a shared deadline.
 pub(super) struct Waiter<'a> {
     context: &'a Context,
     session: Session,
@@ -120,8 +121,8 @@ struct Status<'a> {
 // === impl Status ===
 
 impl Status<'_> {
-    /// Evaluates a condition. Returns how it was met, `None` if it is not met yet, or an error with the reason if it
-    /// never will be.
+    /// Evaluates a `depends_on` condition. Returns a description of how it was met, or `None` if it is not met yet. If
+    /// it can never be met, returns an error with the reason.
     fn judge(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
         let deployment = self.deployment;
         if deployment.rollout_state() == ecs::DeploymentRolloutState::Failed {

@@ -267,8 +267,8 @@ impl Run<'_> {
         Ok(taken)
     }
 
-    /// Chooses a workload's stack parameters. A listener rule keeps its priority while that is in the right band, and a
-    /// service with auto scaling keeps its desired count.
+    /// Chooses a workload's stack parameters. A listener rule keeps its priority as long as the priority is in the
+    /// range assigned to the rule. A service with auto scaling keeps its desired count.
     async fn parameters(
         &self,
         workload: &Workload,

@@ -67,11 +67,12 @@ pub(super) async fn run(
             run.waiter.until(name, if must_exit { Condition::Completed } else { Condition::Settled }).await?;
         } else if wait.wait && !wanted.is_one_shot {
             if manifest.project.is_some() {
-                // The long grace period of Compose services would hide a failing health check from the wait below.
+                // Wait for the service to be healthy here. Compose services have a long health check grace period, so
+                // the wait for the deployment below would not notice a failing check.
                 run.waiter.until(name, Condition::Healthy).await?;
             }
-            // Wait for the deployment that this run started, which may have been rolled back while waiting for another
-            // service.
+            // Wait for the specific deployment that this run started. It may have been rolled back while this run was
+            // waiting for another service.
             servers.push((name.to_owned(), deployments.remove(name).flatten()));
         }
     }
@@ -96,8 +97,8 @@ impl Run<'_> {
     async fn prepare(&mut self) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
         if manifest.project.is_some() {
-            // Probe the controllers' version: those without `DescribeVolumes` would also ignore network aliases,
-            // restart policies and host addresses.
+            // Check the controllers' version by calling `DescribeVolumes`. Controllers that lack this operation would
+            // also ignore network aliases, restart policies and host addresses.
             session
                 .client
                 .call(DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() })

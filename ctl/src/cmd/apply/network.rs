@@ -1,5 +1,5 @@
-//! Manages the security group of a Compose network. Its tasks can reach each other, and the outside unless the network
-//! is internal. Manually added rules are preserved.
+//! Manages the security group of a Compose network. Tasks on the network can reach each other. They can also reach
+//! outside addresses, unless the network is internal. Manually added rules are preserved.
 
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1::SecurityGroupRule as Rule;

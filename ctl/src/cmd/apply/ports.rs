@@ -103,7 +103,8 @@ impl<'a> Ports<'a> {
         self.wanted.iter().map(attachment).collect()
     }
 
-    /// Deletes the obsolete load balancers that listen on one of the selected ports.
+    /// Deletes the obsolete load balancers that listen on a port selected by the predicate `ports`, or that have no
+    /// listeners.
     pub(super) async fn release(
         &self,
         session: &Session,
@@ -127,8 +128,8 @@ impl<'a> Ports<'a> {
     ) -> Result<Vec<ecs::LoadBalancer>, Failure> {
         let groups = self.wanted.iter().map(|(_, port)| Group::new(self.service, port, definition));
         let groups = groups.collect::<Result<Vec<_>, _>>()?;
-        // Release only the ports that are reused. Other old ports stay open until the new ports are open, in case a new
-        // port is already taken.
+        // Release only the old ports that are reused. The other old ports stay open until the new ports are open, in
+        // case a new port is already taken.
         let is_reused = |at: i32| self.wanted.iter().any(|(_, port)| i32::from(port.at) == at);
         self.release(session, is_reused).await?;
         let mut attachments = Vec::new();
@@ -277,7 +278,8 @@ async fn with_owners(session: &Session) -> Result<Vec<(elb::LoadBalancer, Option
         .collect())
 }
 
-/// Returns the name of a port's target group, which is also the name of its load balancer unless that is shared.
+/// Returns the name of a port's target group. If the port has its own load balancer, that load balancer has the same
+/// name.
 fn port_name(service: &str, at: i32) -> String {
     elb_name(&format!("{service}-{at}"))
 }

@@ -11,8 +11,8 @@ use crate::failure::Failure;
 use crate::owner;
 
 pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
-    // Check that the secret exists first. A missing secret has no tags, so an access key that is limited to one cluster
-    // would be denied its value.
+    // Check that the secret exists first. A missing secret has no tags, so reading its value would be denied to an
+    // access key that is limited to one cluster.
     if deployed::find(session, DescribeSecretRequest { secret_id: Some(name.to_owned()) }).await?.is_none() {
         return Ok(Kind::New);
     }

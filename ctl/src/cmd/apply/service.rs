@@ -147,8 +147,8 @@ pub(super) fn update(
             *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
         }
     }
-    // Traffic shifting needs a load balancer or a Service Connect port. Fall back to rolling deployments when the last
-    // one is removed.
+    // Traffic shifting needs a load balancer or a Service Connect port. Fall back to rolling deployments once the
+    // service has neither.
     let has_names = request.service_connect_configuration.as_ref().is_some_and(|it| !it.services.is_empty());
     if request.load_balancers.is_empty()
         && !known.load_balancers.is_empty()

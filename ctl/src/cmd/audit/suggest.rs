@@ -99,7 +99,7 @@ impl Suggest {
 }
 
 /// Builds a policy that allows the recorded calls. Actions share a statement only if they have the same resources, so
-/// the policy allows no other combination.
+/// the policy allows no unrecorded combination of action and resource.
 fn policy<'a>(activities: &[&'a AccessActivity]) -> Policy<'a> {
     let mut resources = BTreeMap::<&str, BTreeSet<&str>>::new();
     for activity in activities {

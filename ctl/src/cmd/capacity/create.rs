@@ -80,7 +80,8 @@ impl Create {
         created: &mut Vec<Part>,
     ) -> Result<(), Failure> {
         let name = self.name.as_str();
-        // The cluster is read first, so that a machine that joins meanwhile is not counted as another host.
+        // Read the cluster before the group, so that a machine of this group that joins meanwhile is not counted as an
+        // unrelated host.
         let cluster = provider::cluster(session).await?;
         let known = super::describe(session, name).await?;
         let is_first = self.is_first_capacity(session, &cluster, &known.machines).await?;
@@ -107,8 +108,8 @@ impl Create {
         Ok(())
     }
 
-    /// Returns whether the cluster has no other capacity to run tasks on. In that case, making the group the default
-    /// moves no task.
+    /// Returns whether the cluster has no capacity apart from this group. In that case, making the group the cluster's
+    /// default capacity provider moves no task.
     async fn is_first_capacity(
         &self,
         session: &Session,
@@ -183,7 +184,8 @@ impl Create {
         Ok(())
     }
 
-    /// Deletes the `created` parts if a request was rejected. Returns `failure`, extended with any parts that remain.
+    /// Deletes the resources in `created` if a request was rejected. Returns `failure`, extended with any resources
+    /// that could not be deleted.
     async fn undo(
         &self,
         context: &Context,

@@ -9,11 +9,11 @@ use crate::failure::Failure;
 /// How a capacity provider is associated with a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Association {
-    /// Neither associated nor in the default strategy.
+    /// The provider is not associated with the cluster, and is not in its default strategy.
     None,
-    /// Associated, and not in the default strategy.
+    /// The provider is associated with the cluster, but is not in its default strategy.
     Plain,
-    /// Associated, and the only provider of the default strategy.
+    /// The provider is associated with the cluster, and is the only provider in its default strategy.
     Default,
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn cluster(session: &Session) -> Result<ecs::Cluster, Failure> 
 }
 
 /// Sets how a capacity provider is associated with the cluster. ECS replaces a cluster's whole provider list, so the
-/// current list is read just before.
+/// current list is read just before the update.
 pub(super) async fn associate(
     session: &Session,
     name: &str,

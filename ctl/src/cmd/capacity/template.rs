@@ -21,10 +21,10 @@ pub(super) async fn exists(session: &Session, group: &str) -> Result<bool, Failu
     Ok(found.iter().any(|template| template.launch_template_name() == name(group)))
 }
 
-/// Creates a group's launch template, or adds a version to one that an interrupted command left behind. Returns whether
-/// the template is new.
+/// Creates a group's launch template. If an interrupted command left the template behind, adds a version to it instead.
+/// Returns whether the template is new.
 ///
-/// `cluster` must be the name of an existing cluster, which needs no quoting.
+/// `cluster` must be the name of an existing cluster, because such a name needs no quoting.
 pub(super) async fn put(
     session: &Session,
     group: &str,

@@ -133,8 +133,8 @@ fn look_up(kind: &str, values: &Value) -> (Support, String) {
     (support, reasons.join(" "))
 }
 
-/// Returns whether the argument at `path` is set, or contains `part` if that is given. Nested blocks are lists, and a
-/// match in any item counts.
+/// Returns whether the Terraform argument at `path` is set. If `part` is given, the argument's value must also contain
+/// that text. Nested blocks are lists, and a match in any item counts.
 fn is_set(value: &Value, path: &str, part: Option<&str>) -> bool {
     let (step, rest) = path.split_once('.').unwrap_or((path, ""));
     match value {

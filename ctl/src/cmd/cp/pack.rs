@@ -15,7 +15,7 @@ struct Chunks(mpsc::Sender<Vec<u8>>);
 pub(super) fn pack(local: &Path, name: &Path, sender: mpsc::Sender<Vec<u8>>) -> Result<(), Failure> {
     let written = write(local, name, sender);
     match written {
-        // The receiver of the chunks has stopped, and reports its own error.
+        // The receiver of the archive chunks has stopped, and reports its own error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.or_usage(|| format!("reading {}", local.display())),
     }

@@ -18,8 +18,8 @@ struct Reader {
     rest: io::Cursor<Vec<u8>>,
 }
 
-/// Unpacks the archive into `local` if that is an existing directory, and otherwise under the name `local`. Returns the
-/// paths of the skipped entries.
+/// Unpacks the archive into `local` if `local` is an existing directory. Otherwise the copied file or directory is
+/// created as `local`. Returns the paths of the skipped entries.
 pub(super) fn unpack(chunks: Chunks, local: &Path) -> Result<Vec<PathBuf>, Failure> {
     let reader = Reader { chunks, rest: io::Cursor::default() };
     write(reader, local).or_usage(|| format!("writing {}", local.display()))

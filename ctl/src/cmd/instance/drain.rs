@@ -63,7 +63,7 @@ impl Drain {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let ids = api::whole_instance_ids(session, &self.instances).await?;
         let volumes = match volume::on_instances(session, &ids).await {
-            // Older controllers do not support volumes, so ignore the error.
+            // Older controller releases do not support persistent volumes, so ignore the error.
             Err(_) if !self.move_volumes => Vec::new(),
             volumes => volumes?,
         };

@@ -1,4 +1,4 @@
-//! `berth instance interrupt`: reclaims container instances from their `FARGATE_SPOT` tasks.
+//! `berth instance interrupt`: interrupts the `FARGATE_SPOT` tasks on container instances, to reclaim their capacity.
 
 use berth_proto::scheduler::v1::InterruptInstancesRequest;
 use clap::Args;

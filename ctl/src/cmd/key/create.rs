@@ -54,7 +54,7 @@ impl Create {
         let made = client.call(request.clone()).await?;
         let key = made.access_key.clone().unwrap_or_default();
         let id = key.access_key_id.clone();
-        // An older controller ignores the requested role, cluster and lifetime, and creates an administrator key.
+        // Older controller releases ignore the requested role, cluster and lifetime, and create an administrator key.
         let is_as_requested = key.role == request.role
             && key.cluster.is_none() == request.cluster.is_empty()
             && key.expires_at.is_some() == request.lifetime_s.is_some();

@@ -14,7 +14,8 @@ use crate::names::{short, short_id};
 use crate::progress::Progress;
 use crate::wait::machines::Machines;
 
-/// How often the task's status is polled. It is short, because a user is waiting for the first line of output.
+/// How often the task's status is polled. The interval is short, because a user is waiting for the first line of
+/// output.
 const POLL: Duration = Duration::from_millis(100);
 
 /// How long to wait for the remaining log lines after the task has stopped.

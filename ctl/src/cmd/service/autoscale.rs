@@ -153,8 +153,8 @@ impl Autoscale {
     }
 }
 
-/// Moves the desired count into the scalable target's bounds. Scaling policies would leave it outside, but a user who
-/// sets bounds expects them to apply immediately.
+/// Clamps the service's desired count to the scalable target's bounds. Scaling policies would leave the count outside
+/// the bounds, but a user who sets bounds expects them to apply immediately.
 async fn bring_in(
     context: &Context,
     session: &Session,

@@ -152,7 +152,8 @@ async fn until_rolled_back(
         Ok::<_, Failure>(session.client.call(request).await?.service_deployments.pop().unwrap_or_default())
     };
     let began = Instant::now();
-    // Until the scheduler acts on the rollback request, the primary deployment is still the one being rolled back.
+    // Until the scheduler acts on the rollback request, the deployment to be rolled back is still the primary
+    // deployment.
     while describe().await?.status() == ServiceDeploymentStatus::RollbackRequested {
         if began.elapsed() >= timeout {
             return Err(Failure::timed_out(format!("the rollback has not started after {timeout:?}")));

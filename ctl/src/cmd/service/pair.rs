@@ -12,8 +12,8 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::owner;
 
-/// Creates the missing alternate target groups, and sets each production listener rule to the rule that forwards to the
-/// service.
+/// Creates the missing alternate target groups. For each load balancer, selects the listener rule that forwards to the
+/// service as the production listener rule.
 pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
     for behind in balancers.iter_mut().filter(|behind| behind.advanced_configuration.is_none()) {
         let arn = behind.target_group_arn().to_owned();
@@ -26,8 +26,8 @@ pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]
         let request = CreateTargetGroupRequest { tags: owner::elb(session), ..twin(group) };
         let made = session.client.call(request).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
-        // An alternate group that is in use may be left from an earlier service of the same name. In that case one rule
-        // still forwards to both groups.
+        // An alternate target group that is in use may be left over from an earlier service of the same name. In that
+        // case one listener rule still forwards to both target groups.
         if !made.load_balancer_arns.is_empty()
             && !rules.iter().any(|rule| leads_to(rule, &arn) && leads_to(rule, made.target_group_arn()))
         {
@@ -66,7 +66,7 @@ async fn describe(session: &Session, arn: &str) -> Result<TargetGroup, Failure> 
     Ok(session.client.call(request).await?.target_groups.pop().unwrap_or_default())
 }
 
-/// Selects another production rule if the current one was deleted or does not forward to the service.
+/// Selects a new production listener rule if the current rule was deleted or does not forward to the service.
 fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
     let groups = [group, advanced.alternate_target_group_arn()];
     // The ARN of a listener stands for its default rule.
@@ -82,8 +82,8 @@ fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
     }
 }
 
-/// Returns a rule that forwards to any of `groups`, preferably to no other group. The scheduler shifts the traffic of
-/// the other rules along with it.
+/// Returns a listener rule that forwards to any of the target groups `groups`. Prefers a rule that forwards to no other
+/// target group. The scheduler shifts the traffic of the remaining rules together with the chosen rule.
 fn choose<'a>(rules: impl Iterator<Item = &'a Rule>, groups: &[&str]) -> Option<&'a Rule> {
     let candidates = rules.filter(|rule| groups.iter().any(|group| leads_to(rule, group)));
     candidates.min_by_key(|rule| targets(rule).any(|(group, weight)| weight > 0 && !groups.contains(&group)))

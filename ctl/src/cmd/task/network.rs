@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1::{AwsVpcConfiguration, NetworkConfiguration};
 use clap::Args;
 
-/// The subnet to use when only security groups are given, so that any subnet will do.
+/// The placeholder subnet to send when only security groups are given. It stands for any subnet.
 const ANY_SUBNET: &str = "default";
 
 /// The network of tasks in network mode awsvpc

@@ -95,7 +95,7 @@ fn samples(percent: f64, now: Timestamp) -> Vec<Sample> {
     (0..120).rev().map(|ago| Sample { at: at(ago), ready: 4, cpu, ..Sample::default() }).collect()
 }
 
-/// Runs the planner and applies its commands for several rounds, then returns the service's desired count.
+/// Runs the planner and applies its commands several times, then returns the service's desired count.
 fn settle(machine: &mut Machine, percent: f64) -> u32 {
     for _ in 0..5 {
         let samples = samples(percent, machine.now);

@@ -17,7 +17,7 @@ fn tracking(metric: &Metric) -> Tracking {
     }
 }
 
-/// Returns a policy's vote after the metric has been constant at `value` for the whole sample window.
+/// Returns a policy's scaling decision after the metric has been constant at `value` for the whole sample window.
 fn settled(metric: &Metric, (running, desired): (u32, u32), value: f64) -> Vote {
     let now = Timestamp::from_unix_ms(1_000_000);
     let reserved = 100.0 * f64::from(running);
@@ -61,7 +61,7 @@ fn a_count_follows_the_metric_within_its_bounds() {
         (&requests, 12, 12, (2, 20), 0.0, 2),
         (&requests, 3, 3, (0, 20), 0.0, 0),
         (&Metric::Cpu, 12, 12, (2, 20), NONE, 12),
-        // A count outside the bounds returns to them only when the policy scales in that direction.
+        // A desired count outside the bounds is brought back only when the policy scales towards the bounds.
         (&Metric::Cpu, 30, 30, (1, 20), 50.0, 20),
         (&Metric::Cpu, 30, 30, (1, 20), 90.0, 30),
         (&Metric::Cpu, 1, 1, (3, 20), 30.0, 1),
@@ -76,7 +76,7 @@ fn a_count_follows_the_metric_within_its_bounds() {
 #[test]
 fn any_policy_can_scale_out_but_all_must_agree_to_scale_in() {
     use super::Vote::{In, Out, Stay, Unknown};
-    // Each row: the votes with their `only_out` flags, and the expected count when starting from 10.
+    // Each row: the policies' decisions with their `only_out` flags, and the expected count when starting from 10.
     let rows: [(&[(Vote, bool)], u32); 8] = [
         (&[(Out(12), false), (In(7), false)], 12),
         (&[(Out(12), false), (Out(14), false)], 14),
@@ -94,7 +94,8 @@ fn any_policy_can_scale_out_but_all_must_agree_to_scale_in() {
     assert_eq!(agree(&[(Out(12), false)], 10, most), Outcome::AtMaximum(0), "who asks is told");
 }
 
-/// A simulated service with a CPU target of 60 %. Its load is measured in fully used tasks.
+/// A simulated service with a CPU target of 60 %. Its load is measured as the number of tasks that it would keep fully
+/// busy.
 struct Service {
     tracking: Tracking,
     desired: u32,

@@ -163,8 +163,8 @@ fn predefined(given: &pb::PredefinedMetricSpecification, view: &State) -> Result
     let kind = given.predefined_metric_type();
     let label = given.resource_label();
     let metric = match kind {
-        // Standard and high-resolution metrics are treated alike, because Berth samples more often than either
-        // requires.
+        // Standard and high-resolution metrics are treated alike, because Berth samples more often than even high
+        // resolution requires.
         "ECSServiceAverageCPUUtilization" | "ECSServiceAverageCPUUtilizationHighResolution" => Metric::Cpu,
         "ECSServiceAverageMemoryUtilization" | "ECSServiceAverageMemoryUtilizationHighResolution" => {
             Metric::Memory
@@ -198,8 +198,8 @@ fn requests(label: &str, view: &State) -> Result<Metric, ApiError> {
     })
 }
 
-/// Parses a customised metric. The service's own `AWS/ECS` CPU and memory metrics map to the predefined metrics, and
-/// anything else becomes CloudWatch queries.
+/// Parses a customised metric. The service's own `AWS/ECS` CPU and memory metrics are treated as the predefined CPU and
+/// memory metrics. Any other metric becomes CloudWatch queries.
 fn customized(given: &pb::CustomizedMetricSpecification, target: &Target) -> Result<Metric, ApiError> {
     let dimension = |name: &str| {
         let found = given.dimensions.iter().find(|dimension| dimension.name() == name);

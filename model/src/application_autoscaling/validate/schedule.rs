@@ -17,8 +17,8 @@ use crate::validate::{Accepted, Admission};
 /// The maximum length of a scheduled action's name. Source: Application Auto Scaling API, `ScheduledActionName`.
 const NAME_LENGTH: usize = 256;
 
-/// Validates PutScheduledAction. For an existing action, omitted fields are left unchanged, except that an omitted
-/// start or end time is cleared.
+/// Validates PutScheduledAction. For an existing action, an omitted start or end time is cleared. Other omitted fields
+/// are left unchanged.
 pub fn put_action(
     request: &pb::PutScheduledActionRequest,
     view: &State,

@@ -87,7 +87,8 @@ fn is_allowed(context: &Context<'_>, machine: &Machine, step: &Step) -> bool {
         Step::Joined { .. } => matches!(phase, Phase::Creating | Phase::Running),
         Step::Assign(_) => phase == Phase::Joined,
         Step::Drain { .. } | Step::Keep(_) => !is_active && matches!(phase, Phase::Joined | Phase::Draining),
-        // Check again that nothing pins the machine: a volume may have been moved to it since the plan was made.
+        // Check again that nothing prevents the machine's removal: a volume may have been moved to the machine since
+        // the plan was made.
         Step::Delete => {
             let is_free = || pinned_by(context.state, machine, context.now).is_none();
             !is_active && phase < Phase::Deleting && (machine.cause() == Some(Cause::Gone) || is_free())
@@ -118,8 +119,8 @@ fn retry(context: &mut Context<'_>, machine: &mut Machine, failure: &Failure, re
     if let Some(activity) = last_activity(context, machine).filter(|activity| activity.ended_at.is_none()) {
         activity.message = Some(reason.to_owned());
     }
-    // Record exponentially fewer events, so that a broken driver does not push everything else out of the event
-    // history.
+    // Record an event only when the failure count is a power of two, so that a broken driver does not push everything
+    // else out of the event history.
     if machine.failed_calls.is_power_of_two() {
         note(context, &machine.group, &format!("backs off. {reason}"));
     }
@@ -139,7 +140,7 @@ fn create_failed(
     let is_paused = status.launch_backoff.as_ref().is_some_and(|known| known.lasts_at(now));
     let until = now.plus(wait(PAUSE, status.failures, Some(failure)));
     match code {
-        // The machine may have been created, so retry `create` with the same token.
+        // The machine may have been created, so retry `create` with the same idempotency token.
         ErrorCode::Unknown | ErrorCode::Throttled | ErrorCode::Conflict => {
             if !is_paused {
                 let until = now.plus(wait(RETRY, machine.failed_calls, Some(failure)));
@@ -214,8 +215,8 @@ fn delete_failed(
         format!("Driver {} could not delete {}: {}", machine.spec.driver, machine.id, failure.message);
     let is_rejected = !matches!(failure.code, ErrorCode::Unknown | ErrorCode::Throttled);
     let is_optional = matches!(machine.cause(), Some(Cause::ScaleIn | Cause::Refresh | Cause::Outdated));
-    // Return the machine to service only if its first `delete` was definitely rejected. After a call with an unknown
-    // outcome it may still disappear, so it must not get tasks again.
+    // Return the machine to service only if its first `delete` was definitely rejected. After a `delete` with an
+    // unknown outcome the machine may still disappear, so it must not get tasks again.
     if !(is_rejected && is_optional && machine.failed_calls == 0 && is_connected(context.state, machine)) {
         retry(context, machine, failure, &reason);
         return Ok(());
@@ -252,7 +253,7 @@ fn gone(context: &mut Context<'_>, machine: &Machine) -> Reply {
     end_activity(context, machine, ActivityStatus::Successful, None);
     context.state.asg.machines.remove(&(machine.group.clone(), machine.id.clone()));
     let status = status(context, &machine.group);
-    // Deleting the machine freed capacity at the driver, so clear the sold-out and quota backoffs.
+    // Deleting the machine freed capacity at the driver, so clear the backoffs caused by capacity and quota errors.
     if machine.joined_at.is_some() {
         status.sold_out.retain(|(shape, _), _| *shape != machine.spec.shape);
         status.launch_backoff.take_if(|backoff| backoff.code == ErrorCode::Quota);
@@ -285,8 +286,8 @@ fn assign(context: &mut Context<'_>, machine: &Machine, provider: Option<&str>) 
     context.changed(Change::Instance { id, cluster, offers_more: true });
 }
 
-/// Records the resources and attributes that a machine actually registered, so that no more machines of its shape are
-/// launched for tasks that do not fit.
+/// Records the resources and attributes that a machine actually registered. The planner then stops launching this
+/// machine type for tasks that do not fit on it.
 fn learn(context: &mut Context<'_>, machine: &Machine) {
     let Some(instance) = host(context.state, machine) else { return };
     let profile = Profile {

@@ -14,7 +14,7 @@ use crate::ecs::task::Task;
 
 /// The maximum CPU and memory reservation of the remaining hosts after consolidation, in percent.
 const FULLEST_PERCENT: u32 = 85;
-/// How many of the least loaded machines one planning round considers for removal.
+/// How many of the least loaded machines one planner run considers for removal.
 const TRIES: usize = 10;
 
 impl<'a> Round<'a> {

@@ -1,4 +1,5 @@
-//! The shapes and zones in which a group can currently launch machines, excluding those that are out of capacity.
+//! The machine types and zones in which a group can currently launch machines, excluding those that are out of
+//! capacity.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +14,15 @@ use crate::core::id::ClusterName;
 use crate::core::time::Timestamp;
 use crate::ecs::view::capacity_provider::used_by;
 
-/// One launch option: a machine shape in a zone.
+/// One launch option: a machine type in a zone.
 pub(super) struct Choice<'a> {
     pub(super) spec: Spec,
     pub(super) shape: &'a Shape,
-    /// The active backoff, if the driver has no capacity for this shape in this zone.
+    /// The active backoff, if the driver has no capacity for this machine type in this zone.
     pub(super) sold_out: Option<&'a Backoff>,
 }
 
-/// The launch options of a group, with the machine counts needed to choose between them.
+/// The launch options of a group (machine types in zones), with the machine counts needed to choose between them.
 pub(super) struct Fleet<'a> {
     /// The cluster that new machines join.
     pub(super) cluster: ClusterName,
@@ -31,7 +32,7 @@ pub(super) struct Fleet<'a> {
     pub(super) backoff: Option<&'a Backoff>,
     /// The number of the group's active machines in each zone.
     zones: BTreeMap<String, u32>,
-    /// The number of machines of each shape, over all groups that use the same driver.
+    /// The number of machines of each machine type, over all groups that use the same driver.
     shapes: BTreeMap<String, u32>,
 }
 
@@ -40,7 +41,8 @@ fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: u
     let mut attributes = resolved.attributes.clone();
     attributes.put("ecs.instance-type", Some(&offer.instance_type));
     attributes.put("ecs.ami-id", Some(&resolved.image_id));
-    // Set the group attribute only if the name is a valid attribute value. Group names allow more characters.
+    // Set the attribute that names the host's group only if the group name is a valid attribute value. Group names
+    // allow more characters than attribute values do.
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if group.name.len() <= 128 && group.name.chars().all(plain) {
         attributes.put(GROUP_ATTRIBUTE, Some(&group.name));
@@ -154,15 +156,15 @@ impl<'a> Fleet<'a> {
         zones.into_iter().map(in_zone).filter(|choices| !choices.is_empty()).collect()
     }
 
-    /// Adds one machine of the launch option at index `at` to the zone and shape counts.
+    /// Adds one machine of the launch option at index `at` to the machine counts per zone and per machine type.
     pub(super) fn take(&mut self, at: usize) {
         let spec = &self.choices[at].spec;
         *self.zones.entry(spec.zone.clone()).or_default() += 1;
         *self.shapes.entry(spec.shape.clone()).or_default() += 1;
     }
 
-    /// Picks and counts a launch option for a machine that no particular task needs. Prefers the `replaced` instance
-    /// type, and otherwise takes the first available type.
+    /// Picks a launch option for a machine that no particular task needs, and adds the machine to the counts. Prefers
+    /// the `replaced` instance type, and otherwise takes the first available type.
     pub(super) fn take_any(&mut self, replaced: Option<&str>) -> Option<usize> {
         let choices = self.available().into_iter().next()?;
         let is_same = |at: &&usize| Some(self.choices[**at].spec.instance_type.as_str()) == replaced;

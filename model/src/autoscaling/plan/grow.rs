@@ -73,7 +73,7 @@ impl<'a> Round<'a> {
         self.why.needed.saturating_mul(100).div_ceil(self.settings.target_percent.max(1))
     }
 
-    /// Returns the number of machines that managed scaling adds in this round.
+    /// Returns the number of machines that managed scaling adds in this planner run.
     fn managed_step(&self, for_tasks: u32, active: u32) -> u32 {
         match for_tasks.max(self.target().saturating_sub(active)) {
             step if step > 0 && self.settings.is_scaling => {
@@ -83,8 +83,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Raises the desired capacity to cover the machines in use, and lowers it after failed launches that no task needs
-    /// any more. Returns whether it changed.
+    /// Raises the desired capacity to cover the machines in use. After failed launches, lowers it if no task needs the
+    /// missing machines any more. Returns whether the desired capacity changed.
     fn correct_desired(&mut self, active: u32, for_tasks: u32) -> bool {
         let group = self.group;
         let mut desired = group.desired.max(self.target().min(active));
@@ -151,8 +151,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Packs the waiting tasks, and returns the launch options for at most `room` new machines. Also counts all needed
-    /// machines.
+    /// Packs the waiting tasks onto machines, and returns the launch options for at most `room` new machines. Also
+    /// counts all needed machines.
     fn pack_waiting(&mut self, fleet: &mut Fleet<'a>, room: u32) -> Vec<usize> {
         let (view, cluster) = (self.view, fleet.cluster.clone());
         let waiting = capacity_provider::waiting(view, self.group, &cluster);
@@ -258,8 +258,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns the empty container instance that a machine is expected to become. Until a machine of its shape has
-    /// joined, it is assumed to have every capability.
+    /// Returns the empty container instance that a machine is expected to become. Until a machine of the same type has
+    /// joined, the instance is assumed to have every capability.
     fn blank(&self, spec: &Spec, shape: &Shape, kinds: &[Kind<'_>]) -> ContainerInstance {
         let is_alike =
             |machine: &&Machine| machine.spec.shape == spec.shape && machine.spec.template == spec.template;
@@ -318,8 +318,9 @@ fn assumed(shape: &Shape, kinds: &[Kind<'_>]) -> (Capacity, Attributes) {
     (capacity, capabilities.map(|name| (name, None)).chain(values).collect())
 }
 
-/// Picks and fills one more machine, in the zone with the fewest machines that can take a task. Prefers the shape that
-/// takes the most load, then the cheapest, then the smallest.
+/// Picks one more machine to launch, and fills it with waiting tasks. Among the zones that can take a task, uses the
+/// zone with the fewest machines. Prefers the machine type that takes the most load, then the cheapest, then the
+/// smallest.
 fn next_machine(
     packer: &mut Packer<'_>,
     fleet: &Fleet<'_>,

@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::core::time::Timestamp;
 use crate::state::{Installation, State};
 
-/// How long an orphaned machine is reported before it is deleted. It is longer than any `create` call.
+/// How long an orphaned machine is reported before it is deleted. This is longer than any `create` call can take.
 pub const ORPHAN_AGE: Duration = Duration::from_secs(25 * 60);
 /// How long a new machine may be missing from a driver's list, which is eventually consistent in some clouds.
 const LIST_DELAY: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ pub enum Seen {
 /// The result of comparing a driver's machine list with the state.
 #[derive(Debug, Default)]
 pub struct Findings<'a> {
-    /// Why the list was ignored as implausible. If set, there are no other findings.
+    /// Why the driver's machine list was ignored as implausible. If set, there are no other findings.
     pub problem: Option<String>,
     /// The new value of `Driver::orphans`: the listed machines that belong to no group.
     pub orphans: BTreeMap<String, Timestamp>,
@@ -55,8 +55,8 @@ pub fn machines<'a>(
     whole.every_region().flat_map(of_region).filter(move |(_, machine)| machine.spec.driver == driver)
 }
 
-/// Compares a driver's machine list, keyed by token, with a state that was read after the list. `listed_at` is when the
-/// `list` call began.
+/// Compares a driver's machine list, keyed by machine token, with the replicated state. The state must have been read
+/// after the list. `listed_at` is when the `list` call began.
 pub fn compare<'a>(
     whole: &'a Installation,
     driver: &'a Driver,
@@ -97,8 +97,8 @@ pub fn compare<'a>(
     Findings { problem: None, orphans, expired, doubtful }
 }
 
-/// Returns the command, if any, that responds to a machine state confirmed by the driver. `view` is the machine's
-/// region.
+/// Returns the command, if any, to propose once the driver has confirmed a machine's state. `view` is the state of the
+/// machine's region.
 pub fn observed(view: &State, machine: &Machine, seen: Seen, now: Timestamp) -> Option<Command> {
     let group = view.asg().group(&machine.group).filter(|_| machine.is_active())?;
     let step = |step| {

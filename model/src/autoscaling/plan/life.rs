@@ -14,9 +14,9 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::task::DesiredStatus;
 use crate::host;
 
-/// How long a driver's `create` is retried. It allows for a driver that takes 15 minutes to restore a snapshot.
+/// How long a driver's `create` is retried. The limit allows for a driver that takes 15 minutes to restore a snapshot.
 const CREATE_LIMIT: Duration = Duration::from_secs(20 * 60);
-/// How long after a drain's deadline a machine is deleted even if its tasks have not stopped. It covers the default
+/// How long after a drain's deadline a machine is deleted even if its tasks have not stopped. This is the default
 /// deregistration delay of 300 s plus the longest stop timeout of 120 s.
 const STOP_LIMIT: Duration = Duration::from_secs(420);
 /// The maximum drain time for the machines of a group that is being deleted.
@@ -51,8 +51,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns a message naming a standalone task on the machine, if managed scaling must wait for it because no
-    /// service would replace it.
+    /// Returns a message naming a standalone task on the machine, if managed scaling must wait for that task to end. No
+    /// service would replace such a task.
     pub(super) fn standalone_task(&self, machine: &Machine) -> Option<String> {
         let mut running = tasks(self.view, machine).filter(|task| task.desired == DesiredStatus::Running);
         let task = running.find(|task| task.service().is_none()).filter(|_| self.settings.is_scaling)?;
@@ -90,8 +90,8 @@ impl<'a> Round<'a> {
         };
         let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
         if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
-            // Cancel the removal if the host is connected. A lost host still holds its volumes, so wait until it
-            // returns or they are released.
+            // Cancel the machine's removal if its host is connected. A lost host still holds its volumes, so wait until
+            // the host returns or the volumes are released.
             return instance.connected.then_some(Step::Keep(reason));
         }
         if machine.phase == Phase::Joined {
@@ -117,8 +117,8 @@ impl<'a> Round<'a> {
         Step::Drain { deadline: self.now.plus(time) }
     }
 
-    /// Returns whether outdated machines may be drained: their replacements are in service, or the driver has no
-    /// capacity for replacements and the instance refresh allows draining first.
+    /// Returns whether outdated machines may be drained. Normally their replacements must be in service first. Draining
+    /// may start earlier if the driver has no capacity for replacements and the instance refresh allows it.
     fn may_drain_outdated(&mut self) -> bool {
         if self.group.is_deleting || self.is_at_rest() {
             return true;

@@ -14,20 +14,21 @@ use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::State;
 
-/// The maximum number of task kinds considered when filling one new machine. It bounds the cost when every task is
-/// different.
+/// The maximum number of task kinds (sets of identical tasks) considered when filling one new machine. The limit bounds
+/// the cost when every task is different.
 const SAMPLE: usize = 256;
 
 /// A set of tasks that are identical for the purposes of placement.
 pub(super) struct Kind<'a> {
-    /// A representative task of this kind.
+    /// A representative of this set of identical tasks.
     pub(super) task: &'a Task,
     pub(super) facts: &'a Facts,
     rules: Cow<'a, PlacementRules>,
     count: u32,
 }
 
-/// The state of a packing run: the task kinds, largest first, and how many tasks of each are still unplaced.
+/// The state of a packing run: the task kinds (sets of identical tasks), largest first, and how many tasks of each kind
+/// are still unplaced.
 pub(super) struct Packer<'a> {
     view: &'a State,
     pub(super) kinds: &'a [Kind<'a>],
@@ -96,7 +97,7 @@ impl<'a> Bin<'a> {
         Self { instance, held, taken: BTreeMap::new(), tasks: 0 }
     }
 
-    /// Allows CPU and memory to be filled only to this percentage.
+    /// Limits packing to this percentage of the host's CPU and memory.
     pub(super) fn up_to(mut self, percent: u32) -> Self {
         let spare = |total: u32| total.div_ceil(100).saturating_mul(100 - percent);
         let capacity = &self.instance.capacity;
@@ -162,7 +163,7 @@ impl<'a> Packer<'a> {
         bin.tasks > 0
     }
 
-    /// Returns the indexes of the task kinds that can be placed on an empty machine.
+    /// Returns the indexes of the task kinds (sets of identical tasks) that can be placed on an empty machine.
     pub(super) fn admissible(&self, bin: &Bin<'_>) -> Vec<usize> {
         (0..self.kinds.len()).filter(|kind| self.admits(bin, *kind)).collect()
     }

@@ -37,7 +37,8 @@ pub fn plan(view: &State, name: &str, (samples, source): (&[Sample], &dyn Source
     let group = view.asg().group(name).filter(|group| !group.is_deleting);
     let Some((group, scaling)) = group.zip(view.asg().scaling.of(name)) else { return plan };
     let scaler = Scaler { view, group, scaling, now };
-    // Ignore policies under managed scaling, which would remove the empty machines that a policy adds.
+    // Ignore scaling policies if the group uses managed scaling, because managed scaling would remove the empty
+    // machines that a policy adds.
     let follows_policies = !group.is_suspended("AlarmNotification") && !view::is_managed(view, group);
     let by_policy = || scaler.by_alarm().or_else(|| scaler.by_tracking(samples, source));
     if let Some(command) = scaler.by_schedule().or_else(|| follows_policies.then(by_policy).flatten()) {
@@ -155,8 +156,8 @@ impl Scaler<'_> {
         std::iter::successors(first.or(Some(action.next)), after).last().unwrap_or(action.next)
     }
 
-    /// Returns the group sizes that a scheduled action sets. If the action sets only the minimum or the maximum, the
-    /// other is adjusted so that they do not cross.
+    /// Returns the group sizes that a scheduled action sets. If the action sets only the minimum or only the maximum,
+    /// the other bound is adjusted so that the minimum does not exceed the maximum.
     fn scheduled_sizes(&self, name: &str, action: &Action) -> SetDesired {
         let (group, size) = (self.group, |given: Option<i32>| given.map(i32::unsigned_abs));
         let (min, max) = (size(action.spec.min_size), size(action.spec.max_size));
@@ -211,8 +212,8 @@ impl Scaler<'_> {
             .is_none_or(|changed| since > changed || self.now.since(changed) >= ALARM_PERIOD)
     }
 
-    /// Returns the capacity that a policy requests for an alarm. A policy that must wait requests the current capacity,
-    /// so that another policy cannot scale in meanwhile.
+    /// Returns the capacity that a policy requests for an alarm. A simple scaling policy that is cooling down requests
+    /// the current capacity. This prevents another policy from scaling in meanwhile.
     fn wanted(&self, policy: &Policy, alarm: &Alarm) -> Option<u32> {
         let desired = self.group.desired;
         match &policy.rule {

@@ -13,8 +13,8 @@ use crate::autoscaling::machine::{Cause, Machine, Phase};
 use crate::autoscaling::view::{host, is_daemon, is_protected, pinned_by};
 use crate::core::time::Timestamp;
 
-/// How long after a restore from backup managed scaling does not remove older machines. A machine that appears idle may
-/// hold a volume that is missing from the backup.
+/// For this long after a restore from backup, managed scaling does not remove machines that predate the restore. A
+/// machine that appears idle may hold a volume that is missing from the backup.
 const AFTER_RESTORE: Duration = Duration::from_secs(24 * 3600);
 
 impl<'a> Round<'a> {
@@ -65,7 +65,8 @@ impl<'a> Round<'a> {
         self.remove_idle(active, template);
     }
 
-    /// Returns the machines that scale-in may remove, and records in the explanation why the others must stay.
+    /// Returns the machines that scale-in may remove. Records in the group's `Explanation` why the other machines must
+    /// stay.
     pub(super) fn removable(&mut self, machines: Vec<&'a Machine>) -> Vec<&'a Machine> {
         let mut free = Vec::new();
         for machine in machines {
@@ -82,7 +83,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether a machine has been in service long enough for managed scaling to remove it. If not, records the
-    /// reason in the explanation.
+    /// reason in the group's `Explanation`.
     pub(super) fn has_settled(&mut self, machine: &Machine) -> bool {
         let Some(joined_at) = machine.joined_at else { return false };
         let restored_at = self.view.restored_at().filter(|at| *at >= joined_at);

@@ -1,5 +1,5 @@
-//! Validates attaching load balancers and target groups to an Auto Scaling group. They are stored but have no effect,
-//! because ECS services register their own targets.
+//! Validates attaching load balancers and target groups to an Auto Scaling group. The attachments are stored but have
+//! no effect, because ECS services register their own targets.
 
 use super::{changeable, put};
 use crate::autoscaling::Group;

@@ -81,8 +81,8 @@ pub fn delete(
     let group = find(request.auto_scaling_group_name(), view)?;
     let name = group.name.clone();
     settings::check_deletable(group, request.force_delete())?;
-    // Reject deleting a group that a capacity provider uses. AWS allows this and leaves the provider broken. The code
-    // is not `ResourceInUse`, which Terraform retries for ten minutes.
+    // Reject deleting a group that a capacity provider uses. AWS allows the deletion and leaves the provider broken.
+    // The error code is deliberately not `ResourceInUse`, because Terraform retries that error for ten minutes.
     if let Some(provider) = capacity_provider::of_group(view, &name) {
         return Err(ApiError::invalid(format!(
             "AutoScalingGroup {name} is used by the capacity provider {}. Delete the capacity provider first.",
@@ -240,8 +240,8 @@ fn check_desired(group: &Group, desired: u32) -> Result<(), ApiError> {
     )))
 }
 
-/// Rejects a smaller size that the group can never reach, because Terraform would wait for that size until it times
-/// out.
+/// Rejects lowering the desired capacity to a size that the group can never reach, because too many of its machines
+/// cannot be removed. Terraform would otherwise wait for that size until it times out.
 fn check_shrinks(group: &Group, desired: u32, view: &State, now: Timestamp) -> Result<(), ApiError> {
     if desired >= group.desired && desired > 0 {
         return Ok(());

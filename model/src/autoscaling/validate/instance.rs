@@ -33,9 +33,9 @@ pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> Deci
     let group = find(request.auto_scaling_group_name(), view)?;
     let is_protected = required("ProtectedFromScaleIn", request.protected_from_scale_in)?;
     check_names("InstanceIds", &request.instance_ids, PROTECTED_PER_CALL)?;
-    // Skip missing instances when unprotecting an emptied group. Terraform empties a group and then unprotects the
-    // instances that it listed earlier. If the call failed because one was deleted in between, Terraform would ignore
-    // the error and wait for the others, which would still be protected.
+    // Skip missing instances when removing scale-in protection from an emptied group. Terraform empties a group and
+    // then unprotects the instances that it listed earlier, one of which may have been deleted in between. If the call
+    // failed, Terraform would ignore the error and wait for the remaining instances, which would still be protected.
     let skips_missing = !is_protected && group.max == 0;
     let found = request.instance_ids.iter().map(|id| member(group, id, view));
     let found = found.filter(|found| found.is_ok() || !skips_missing).collect::<Result<Vec<_>, _>>()?;

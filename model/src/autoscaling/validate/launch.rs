@@ -241,8 +241,8 @@ fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiE
     Ok(())
 }
 
-/// Validates an `InstancesDistribution` and fills in AWS's defaults. It has no effect in Berth, but Terraform reads it
-/// back.
+/// Validates an `InstancesDistribution` and fills in AWS's defaults. The distribution has no effect in Berth, but
+/// Terraform reads it back.
 fn distribution(
     given: pb::InstancesDistribution,
     current: pb::InstancesDistribution,

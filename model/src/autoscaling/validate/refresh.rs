@@ -42,7 +42,7 @@ pub fn start(
     launch::check_offered(&group, &resolved, view, drivers)?;
     let machines = to_replace(old, &resolved, &preferences, view);
     check_removable(machines.iter().copied(), view, admission.now)?;
-    // Checked last, because Terraform responds to this error by cancelling the refresh in progress.
+    // Check for a refresh in progress last, because Terraform responds to this error by cancelling that refresh.
     if let Some(active) = view.asg().active_refresh(&old.name) {
         let message = format!("The instance refresh {} is already in progress.", active.id);
         return Err(ApiError::new(AsgError::InstanceRefreshInProgress.into(), message));
@@ -68,8 +68,8 @@ pub fn start(
         ended: None,
     });
     let start = autoscaling::Command::StartRefresh { group: old.name.clone(), refresh };
-    // Write the group even if it is unchanged, so that its generation check rejects the refresh if the chosen instances
-    // are out of date.
+    // Write the group even if it is unchanged. Its generation check then rejects the refresh if the instances chosen
+    // for replacement are out of date.
     Ok((id, Command::Together(vec![put(group), start.into()])))
 }
 

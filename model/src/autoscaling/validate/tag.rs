@@ -61,8 +61,8 @@ pub(super) fn set<'a>(
     Ok(())
 }
 
-/// Sets the group's tuning and driver from its tags. The driver is left unchanged unless the `berth:driver` tag has
-/// changed.
+/// Sets the group's Berth-specific settings and its driver from its tags. The driver is changed only if the
+/// `berth:driver` tag has changed.
 pub(super) fn interpret(group: &mut Group, view: &State, drivers: &Drivers) -> Result<(), ApiError> {
     let tags = group.tags.iter().map(|(key, tag)| (key.as_str(), tag.value.as_str()));
     group.tuning = Tuning::of(tags).map_err(ApiError::invalid)?;

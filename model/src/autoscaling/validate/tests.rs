@@ -15,7 +15,8 @@ use crate::validate::tests::world::{World, verdict};
 
 const MACHINE: &str = "i-00000000000000001";
 
-/// Returns three drivers: `one` and `two` offer their shape in zone `a`, and `far` offers its shape in zone `z`.
+/// Returns three drivers: `one` and `two` offer their machine type in zone `a`, and `far` offers its machine type in
+/// zone `z`.
 fn drivers() -> Drivers {
     let driver = |(name, zone): (&str, &str)| {
         let shape = Shape {

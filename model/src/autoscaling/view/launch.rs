@@ -1,4 +1,4 @@
-//! Resolves a group's launch template to its driver's shapes and images, for launching new machines.
+//! Resolves a group's launch template to its driver's machine types and images, for launching new machines.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use crate::state::State;
 
 pub use crate::ec2::image::id as image_id;
 
-/// A group's launch template, resolved to the shapes and image of its driver.
+/// A group's launch template, resolved to the machine types and image of its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved<'a> {
     /// The launch template's id and version number.
     pub template: Option<(String, u32)>,
     /// The cluster named by `ECS_CLUSTER` in the user data.
     pub cluster: Option<ClusterName>,
-    /// The shapes that the group may launch. Never empty, and no shape occurs twice.
+    /// The machine types that the group may launch. Never empty, and no type occurs twice.
     pub offers: Vec<Offer<'a>>,
     /// The AMI id.
     pub image_id: String,
@@ -33,19 +33,19 @@ pub struct Resolved<'a> {
     pub tags: BTreeMap<String, String>,
 }
 
-/// A shape that a group may launch.
+/// A machine type that a group may launch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Offer<'a> {
     /// The instance type, as named in the launch template or the group.
     pub instance_type: String,
-    /// The driver's shape for `instance_type`.
+    /// The driver's machine type for `instance_type`.
     pub shape: &'a Shape,
 }
 
 /// Resolves a group's current launch settings against its driver. The error is a user-facing message.
 ///
-/// An instance type without a shape is skipped as long as another type has one, because a driver may stop offering a
-/// shape.
+/// A driver may stop offering a machine type. So an instance type without a matching machine type is skipped, as long
+/// as another instance type has a match.
 pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<Resolved<'a>, String> {
     let driver = select(drivers, Some(&group.driver))?;
     if driver.shapes.is_empty() {
@@ -72,7 +72,7 @@ pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<
     })
 }
 
-/// Rejects a newly added instance type that is neither an EC2 type nor known to the driver. It is probably misspelled,
+/// Rejects a newly added instance type that is unknown to both EC2 and the driver. Such a type is probably misspelled,
 /// and [`resolve`] would silently skip it.
 pub fn check_new_types(group: &Group, view: &State, drivers: &Drivers) -> Result<(), String> {
     let driver = select(drivers, Some(&group.driver))?;
@@ -90,8 +90,9 @@ pub fn user_data(view: &State, (id, number): &(String, u32)) -> Option<Vec<u8>> 
     crate::ec2::user_data::decode(version.data.user_data())
 }
 
-/// Returns the driver's shape for an instance type: the shape that the driver maps it to, the shape with that name, or
-/// the smallest shape that is at least as large as the EC2 type. The error is a user-facing message.
+/// Returns the driver's machine type for an EC2 instance type. Tries the driver's explicit mapping first, then a
+/// machine type of the same name, then the smallest machine type that is at least as large as the EC2 type. The error
+/// is a user-facing message.
 pub fn shape_of<'a>(name: &str, driver: &'a Driver) -> Result<&'a Shape, String> {
     let mapped = driver.instance_types.get(name).map(String::as_str);
     let named = driver.shapes.iter().find(|shape| shape.name == mapped.unwrap_or(name));

@@ -11,8 +11,8 @@ use crate::state::State;
 /// The maximum number of zones in an Auto Scaling group.
 pub(crate) const ZONES: usize = 50;
 
-/// Returns a group's default zones: the zones of its driver's shapes, or else the zones of the hosts, or else the
-/// region's first zone.
+/// Returns a group's default zones: the zones of its driver's machine types, or else the zones of the hosts, or else
+/// the region's first zone.
 pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
     let shapes = drivers.get(&group.driver).into_iter().flat_map(|driver| &driver.shapes);
     let mut zones: BTreeSet<&str> = shapes.flat_map(|shape| &shape.zones).map(String::as_str).collect();
@@ -41,7 +41,7 @@ pub(crate) fn of_machines(group: &Group, view: &State, drivers: &Drivers) -> Vec
     let named = |zone: &str| zones.letters().zone(letter(zone, region)?);
     let is_offered = |zone: &str| offered.is_empty() || offered.contains(zone);
     let follows_letters = group.zones.iter().filter_map(|zone| named(zone)).all(is_offered);
-    // The fallback for a driver that offers no zones. If this list is empty too, the group's zone names are used
+    // The zones to use if the driver offers no zones. If this list is empty too, the group's zone names are used
     // unchanged.
     let others = zones.letters().iter().map(|(_, zone)| zone).filter(|zone| letter(zone, region).is_none());
     let round: Vec<&str> =

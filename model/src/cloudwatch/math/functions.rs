@@ -177,7 +177,7 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
     }
 }
 
-/// Checks that the budget allows for `count` series without gaps.
+/// Checks that the evaluation's budget of data points covers `count` series without gaps.
 fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), Mistake> {
     let (from, until) = scope.range;
     let points = until.since(from).as_secs() / scope.period.as_secs().max(1);
@@ -191,7 +191,8 @@ fn times(scope: &Scope<'_>) -> impl Iterator<Item = Timestamp> {
     std::iter::successors(Some(from), move |at| Some(at.plus(period))).take_while(move |at| *at < until)
 }
 
-/// Maps each data point to `compute` of its differences in value and time from the previous data point.
+/// Builds a series from each pair of consecutive data points, by calling `compute` with their differences in value and
+/// in time.
 fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Series {
     let pairs = series.iter().zip(series.iter().skip(1));
     pairs
@@ -228,7 +229,7 @@ fn aggregate(name: &str, figures: &mut dyn Iterator<Item = f64>) -> Option<f64> 
 /// Implements `FILL`: fills the gaps in time series.
 fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mistake> {
     let word = if let Expression::Name(word) = with { word.as_str() } else { "" };
-    // The fill value is evaluated once. An error in it is only returned if there is a gap to fill.
+    // The fill value is evaluated once. An error from that evaluation is returned only if there is a gap to fill.
     let constant = (!matches!(word, "REPEAT" | "LINEAR")).then(|| number(with, scope));
     if constant.is_none() {
         scope.needs_whole_range.set(true);

@@ -2,8 +2,8 @@
 
 /// The maximum nesting depth of an expression.
 const DEPTH: usize = 32;
-/// The maximum length of a stored expression. The API accepts only 2,048 characters, but earlier versions stored longer
-/// expressions, which keep working up to this length.
+/// The maximum length of a stored expression. The API accepts only 2,048 characters, but earlier Berth releases stored
+/// longer expressions, which keep working up to this length.
 const STORED_LENGTH: usize = 8_192;
 
 /// The syntax tree of a metric math expression.

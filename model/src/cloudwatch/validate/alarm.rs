@@ -243,7 +243,8 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         .threshold
         .filter(|threshold| threshold.is_finite())
         .ok_or_else(|| super::missing("Threshold"))?;
-    // Metrics have one data point per minute, so counts of shorter periods are converted to the minutes that they span.
+    // Metrics have one data point per minute. If the alarm's period is shorter, convert its numbers of periods to
+    // numbers of minutes.
     let per_minute = (60 / period_s.unsigned_abs()).max(1);
     let need = Need { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
     Ok(Watch { of, period, need, threshold, comparison, missing })

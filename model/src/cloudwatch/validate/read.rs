@@ -161,7 +161,7 @@ pub fn statistics(
 mod tests {
     use super::*;
 
-    /// A metric source with this many metrics and no data points.
+    /// A metric source that has the given number of metrics, and no data points.
     struct Silent(usize);
 
     impl Source for Silent {

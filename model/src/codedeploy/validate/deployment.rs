@@ -21,8 +21,8 @@ use crate::validate::{Accepted, Admission, unsupported};
 /// The characters that deployment ids consist of.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 
-/// Resolves a deployment group's pair of target groups. Returns the ARN of the first, and the ECS configuration that
-/// names the second and the listener rules.
+/// Resolves a deployment group's pair of target groups. Returns the ARN of the first target group, and an ECS
+/// configuration with the second target group and the listener rules.
 pub(super) fn pair(
     spec: &pb::DeploymentGroupInfo,
     view: &State,
@@ -175,8 +175,8 @@ fn pause(minutes: i32) -> ecs::DeploymentLifecycleHook {
     }
 }
 
-/// Returns the bake time, during which both versions run, and the timeout for manually approving the traffic shift, if
-/// approval is required. Both are in minutes.
+/// Returns the bake time, during which the old and the new tasks both run. If the traffic shift needs manual approval,
+/// also returns the timeout for that approval. Both are in minutes.
 fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
     let end = given.terminate_blue_instances_on_deployment_success.unwrap_or_default();
     let ready = given.deployment_ready_option.unwrap_or_default();

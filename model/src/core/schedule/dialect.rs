@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use croner::Cron;
 use croner::parser::CronParser;
 
-/// The maximum length of a cron expression. Earlier versions stored longer expressions. Source: Application Auto
-/// Scaling API, `Schedule`.
+/// The maximum length of a cron expression. Earlier versions of Berth stored expressions longer than this. Source:
+/// Application Auto Scaling API, `Schedule`.
 const LENGTH: usize = 1_600;
 /// The years that AWS allows. They also bound the search for a date that does not exist, such as 30 February.
 const YEARS: RangeInclusive<u16> = 1970..=2199;
@@ -22,8 +22,8 @@ const HOURS: Field = Field(0..=23, &[]);
 const DAYS: Field = Field(1..=31, &[]);
 const MONTHS: Field =
     Field(1..=12, &["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"]);
-/// The weekdays in crontab's numbering, where Sunday is 0. With AWS's numbering, croner handles ranges that wrap around
-/// itself.
+/// The weekdays in crontab's numbering, where Sunday is 0. AWS's numbering needs no such entry, because with it croner
+/// already handles ranges that wrap around.
 const WEEKDAYS: Field = Field(0..=6, &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"]);
 
 /// Parses a cron expression with the five fields of crontab, or with seven that include seconds and years.

@@ -1,4 +1,5 @@
-//! Tests of container instances: the changes that their commands announce, and the resources that they hold.
+//! Tests of container instances: the changes that instance commands publish to the change feed, and the resources held
+//! on instances.
 
 use std::time::Duration;
 

@@ -37,8 +37,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     APPLIED
 }
 
-/// Records the zone letter (the `a` of `us-east-1a`) assigned to a host's zone. Older controllers do not record
-/// letters, so this does nothing before the first VPC command.
+/// Records the zone letter (the `a` of `us-east-1a`) assigned to a host's zone. Controllers without VPC support do not
+/// record letters, so this function does nothing before the first VPC command.
 pub(crate) fn name_zone(context: &mut Context<'_>, zone: &str) {
     let state = &*context.state;
     if state.vpcs.is_empty() || zone.is_empty() || state.vpcs.letters.of(zone).is_some() {

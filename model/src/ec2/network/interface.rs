@@ -1,5 +1,5 @@
-//! The network interface of a task in a VPC, and the hosts' own networks, which a task's address must not conflict
-//! with.
+//! The network interface of a task in a VPC, and the networks that the hosts themselves use. A task's address must not
+//! conflict with those networks.
 
 use core::net::Ipv4Addr;
 
@@ -13,8 +13,8 @@ pub const VPC_CAPABILITY: &str = "berth.capability.vpc";
 /// The attribute that lists the private networks that a host is in or depends on, as CIDR blocks separated by spaces.
 pub const HOST_NETWORKS: &str = "berth.host-networks";
 
-/// The maximum number of blocks that an agent lists. Together with the task network's range, they fit in an attribute
-/// value.
+/// The maximum number of CIDR blocks that an agent lists as its host's networks. This many blocks and the task
+/// network's range fit in one attribute value.
 const LISTED: usize = 5;
 
 /// The private IPv4 ranges. Source: RFC 1918 and RFC 6598.
@@ -43,8 +43,8 @@ pub struct Interface {
 pub enum Source {
     /// The task has this address from its subnet.
     Subnet(Ipv4Addr),
-    /// The task's address is from its instance's block of the task network. The string is the reason why it is not from
-    /// the subnet.
+    /// The task's address is from its instance's block of the task network. The string explains why the address could
+    /// not come from the subnet.
     Instance(String),
 }
 
@@ -53,8 +53,8 @@ pub fn is_private(block: Block) -> bool {
     PRIVATE.iter().any(|range| range.holds(block))
 }
 
-/// Formats the private blocks as the value of [`HOST_NETWORKS`]. While there are too many, the two closest are replaced
-/// by one block that covers both.
+/// Formats the private blocks as the value of [`HOST_NETWORKS`]. If there are too many, the two closest blocks are
+/// repeatedly replaced by one block that covers both.
 pub fn list_networks(blocks: impl IntoIterator<Item = Block>) -> String {
     let mut blocks: Vec<Block> = blocks.into_iter().filter(|block| is_private(*block)).collect();
     loop {

@@ -16,8 +16,8 @@ pub(super) struct Output {
     pub(super) variables: BTreeMap<String, String>,
 }
 
-/// A parser that finds the text that a shell script could write. Its methods return `None` when the expansion budget is
-/// used up.
+/// A parser that finds the text that a shell script could write. Its methods return `None` once expansion has produced
+/// the maximum number of bytes.
 pub(super) struct Shell<'a> {
     rest: &'a str,
     /// The number of bytes that variable expansion and `printf` may still produce.
@@ -183,7 +183,8 @@ impl<'a> Shell<'a> {
         Some(())
     }
 
-    /// Appends a character that was just read, or the value of the expansion that it starts.
+    /// Appends a character that was just read. If the character starts an expansion, appends the expansion's value
+    /// instead.
     fn expand(&mut self, char: char, text: &mut String) -> Option<()> {
         // Command substitution is treated as a variable with an empty name, whose value is always unknown.
         let name = match char {

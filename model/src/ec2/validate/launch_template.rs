@@ -23,11 +23,11 @@ use crate::validate::{Accepted, Admission, Decided};
 
 mod data;
 
-/// Source: EC2 API, `LaunchTemplateName`.
+/// The allowed length of a launch template's name. Source: EC2 API, `LaunchTemplateName`.
 const NAME_LENGTH: std::ops::RangeInclusive<usize> = 3..=128;
-/// Source: EC2 API, `VersionDescription`.
+/// The maximum length of a version's description. Source: EC2 API, `VersionDescription`.
 const DESCRIPTION_LENGTH: usize = 255;
-/// Source: EC2 API, `DeleteLaunchTemplateVersions`.
+/// The maximum number of versions that one request may delete. Source: EC2 API, `DeleteLaunchTemplateVersions`.
 const VERSIONS_PER_DELETE: usize = 200;
 /// The fixed overhead that each version counts towards [`ALL_TEMPLATES_BYTES`], in addition to its data.
 const VERSION_BYTES: usize = 512;
@@ -286,8 +286,7 @@ fn obstacle(template: &LaunchTemplate, number: u32, view: &State) -> Option<(&'s
     check_unused(template, Some(number), view).err().map(|error| ("unexpectedError", error.message))
 }
 
-/// Rejects a change that would leave an Auto Scaling group that follows `$Latest` or `$Default` unable to launch
-/// machines.
+/// Rejects a change if an Auto Scaling group that follows `$Latest` or `$Default` could not launch machines afterwards.
 fn check_groups(
     template: &LaunchTemplate,
     change: &Edit,
@@ -315,7 +314,7 @@ fn receipt(token: &str, request: &impl Portable) -> Option<Receipt> {
     (!token.is_empty()).then(|| Receipt { token: token.to_owned(), digest: digest() })
 }
 
-/// Returns the resource that an earlier request with the same client token created, if there is one.
+/// Returns the resource created by an earlier request with the same client token, if there is one.
 fn repeated<'a, T>(
     receipt: Option<Receipt>,
     mut earlier: impl Iterator<Item = (&'a Option<Receipt>, T)>,

@@ -152,7 +152,7 @@ pub fn known<'a>(
     if given.is_empty() {
         return Err(ApiError::invalid("The request must contain the parameter GroupName or GroupId"));
     }
-    // The lookup accepts an id or a name, so check that it matched the one that the caller gave.
+    // The lookup accepts an id or a name, so check that the group was found by the field that the caller set.
     let found = view.group_or_default(given);
     found.filter(|group| given == if id.is_some() { &group.id } else { &group.name }).ok_or_else(|| {
         ApiError::new(Exception::GroupNotFound, format!("The security group '{given}' does not exist"))
@@ -165,8 +165,8 @@ pub(super) fn is_removed(key: &str, value: &str, tags: &[pb::GivenTag]) -> bool 
     tags.is_empty() || given.any(|tag| tag.value.as_deref().is_none_or(|given| given == value))
 }
 
-/// Returns the command that stores the next generation of a group. If a rule refers to the default group and that is
-/// not stored yet, the command stores it too.
+/// Returns the command that stores the next generation of a security group. If a rule refers to the default group, and
+/// the default group is not stored yet, the command stores both.
 pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
     let put = |group: SecurityGroup| {
         Command::PutSecurityGroup(Box::new(SecurityGroup { generation: group.generation + 1, ..group }))
@@ -179,8 +179,8 @@ pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
     put(group)
 }
 
-/// Rejects the deletion of a VPC's default security group. A group named `default` that a user created before the
-/// default VPC had one can still be deleted.
+/// Rejects the deletion of a VPC's default security group. A user may have created a group named `default` before the
+/// default VPC had a built-in one. Such a group can still be deleted.
 pub(super) fn check_deletable(group: &SecurityGroup) -> Result<(), ApiError> {
     if group.name == DEFAULT_GROUP && (group.vpc_id.is_some() || crate::ec2::subnet::is_default(&group.id)) {
         let text = format!("The default security group {} cannot be deleted.", group.id);
@@ -237,7 +237,8 @@ fn position(rules: &[Rule], rule: &Rule) -> Result<usize, ApiError> {
     })
 }
 
-/// Returns the request's list of permissions, plus the one that its top-level protocol, port and CIDR fields describe.
+/// Returns the request's list of permissions, plus the permission described by the request's top-level protocol, port
+/// and CIDR fields.
 fn permissions(request: &pb::ChangeRulesRequest) -> Vec<pb::Permission> {
     let range = |cidr: &String| pb::PermittedRange { cidr_ip: Some(cidr.clone()), description: None };
     let alone = request.protocol.as_ref().map(|protocol| pb::Permission {

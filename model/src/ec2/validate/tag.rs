@@ -16,7 +16,7 @@ use crate::ec2::vpc::Spec;
 use crate::state::State;
 use crate::validate::Decided;
 
-/// Source: EC2 user guide, "Tag restrictions".
+/// The maximum lengths of a tag's key and value. Source: EC2 user guide, "Tag restrictions".
 const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
 
@@ -80,7 +80,7 @@ pub fn group_of(id: &str, view: &State) -> Option<SecurityGroup> {
     view.security_groups().chain(default.as_deref()).find(|group| group.find_rule(id).is_some()).cloned()
 }
 
-/// The tags that a request gives to the resource that it creates.
+/// Returns the tags that a request specifies for the resource being created.
 pub(super) fn specified(specifications: &[pb::TagSpecification], kind: &str) -> Result<Tags, ApiError> {
     if let Some(other) = specifications.iter().find(|other| other.resource_type() != kind) {
         let text = format!(

@@ -21,7 +21,7 @@ pub mod route;
 pub mod subnet;
 pub mod usage;
 
-/// Source: EC2 API, `ClientToken`.
+/// The maximum length of a client token. Source: EC2 API, `ClientToken`.
 const TOKEN_LENGTH: usize = 64;
 /// The allowed prefix lengths of VPCs and subnets. Source: VPC user guide.
 const PREFIXES: core::ops::RangeInclusive<u8> = 16..=28;

@@ -24,8 +24,8 @@ mod tests;
 /// Source: VPC user guide, "Subnet CIDR blocks".
 const RESERVED: u32 = 4;
 
-/// Returns the subnet that a task is in. Returns `None` if the task has no `awsvpc` configuration, or only subnet ids
-/// that Berth did not issue.
+/// Returns the subnet that a task is in. Returns `None` if the task has no `awsvpc` configuration, or if Berth issued
+/// none of its subnet ids.
 pub fn subnet_of(view: &State, task: &Task) -> Option<SubnetInfo> {
     match &task.scheduling.interface {
         Some(interface) => vpc::subnet(view, &interface.subnet_id),
@@ -75,9 +75,9 @@ pub fn vpc_block(view: &State, vpc_id: &str, inner: Block) -> Option<Block> {
     view.vpcs().get::<Vpc>(vpc_id)?.cidrs.iter().map(|(_, cidr)| *cidr).find(|cidr| cidr.holds(inner))
 }
 
-/// Resolves the CIDR block of a security group rule to the addresses that it matches: the tasks of the VPC's subnets
-/// that lie within the block, and the block itself. The block itself is left out if it covers subnets of the VPC and
-/// also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
+/// Resolves the CIDR block of a security group rule to the addresses that it matches. These are the block itself, and
+/// the addresses of the tasks in the VPC's subnets within the block. The block itself is left out if it covers subnets
+/// of the VPC and also overlaps a network that hosts use. `vpc_id` is empty for the default VPC.
 pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     let mut subnets = view.vpcs().all::<Subnet>();
     if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.holds(cidr))) {
@@ -132,12 +132,13 @@ fn choose_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
     Some(ranked.swap_remove(at).1)
 }
 
-/// Returns a network that hosts use and that overlaps `block`, if there is one.
+/// Returns a network of the hosts that overlaps `block`, if there is one.
 fn host_network(view: &State, block: Block) -> Option<Block> {
     let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
     let mut lists = BTreeSet::new();
     for host in hosts {
-        // Also check the host's own addresses and task block, because older agents do not list their networks.
+        // Also check the host's own addresses and task block, because older versions of the agent do not list their
+        // host's networks.
         let own = host.network.iter().flat_map(|place| [Block::around(place.address, 32), place.block]);
         let mut own = own.chain(host.address.map(|address| Block::around(address, 32)));
         if let Some(network) = own.find(|network| network.overlaps(block)) {

@@ -13,8 +13,8 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::Constraint;
 use crate::state::State;
 
-/// Returns the placement constraint that a task's subnets imply. If an id was not issued by Berth there is no
-/// constraint, unless a user-created subnet is also listed.
+/// Returns the placement constraint that a task's subnets imply. A list with a user-created subnet always gives a
+/// constraint. Any other list gives none if it has an id that Berth did not issue.
 pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constraint> {
     let subnets = &network?.awsvpc_configuration.as_ref()?.subnets;
     if subnets.iter().any(|id| is_created(id)) {
@@ -24,7 +24,7 @@ pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constrai
     (!zones.is_empty()).then(|| Constraint::MemberOf(expression(zones)))
 }
 
-/// Returns a subnet's zone, under the name that the subnet was created with.
+/// Returns a subnet's zone, using the zone name that was given when the subnet was created.
 pub fn zone_name(view: &State, id: &str) -> Option<String> {
     zone(id)
         .or_else(|| Some(view.vpcs().get::<Subnet>(id)?.zone.clone()))
@@ -64,8 +64,8 @@ pub fn explain(view: &State, ids: &[String]) -> String {
     }
 }
 
-/// Returns whether the host substitutes for one in `zone`: its Auto Scaling group lists the zone's EC2 name `name`, but
-/// the group's driver does not offer `zone`.
+/// Returns whether the host substitutes for a host in `zone`. It does if its Auto Scaling group lists the zone's EC2
+/// name `name`, but the group's machine driver does not offer `zone`.
 fn stands_in(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
     let group = host.attribute(GROUP_ATTRIBUTE).and_then(|group| view.asg().group(group));
     let group = group.filter(|group| group.zones.iter().any(|own| own == name));

@@ -17,7 +17,7 @@ pub struct Zones {
     region: String,
     /// The zone names that hosts use.
     actual: BTreeSet<String>,
-    /// The stored zone letters, plus those that would be assigned to the zones that have none yet.
+    /// The stored zone letters (the `a` of `us-east-1a`), plus the letters that zones without one would be assigned.
     letters: Letters,
     /// Whether all zones will come from Auto Scaling groups, whose machines then have zone names such as `us-east-1a`.
     follows_groups: bool,

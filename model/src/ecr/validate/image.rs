@@ -205,7 +205,7 @@ pub fn scan(id: Option<&pb::ImageIdentifier>, repository: &Repository, error: Ec
     }
 }
 
-/// Filters `doomed`, the images to delete, down to those that no remaining index lists.
+/// Returns the images in `doomed` that can be deleted. An image is kept if a remaining index lists it.
 pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) -> BTreeSet<Digest> {
     let mut survivors: Vec<&Image> =
         repository.visible().filter(|(digest, _)| !doomed.contains(digest)).map(|(_, image)| image).collect();

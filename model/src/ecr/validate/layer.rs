@@ -24,7 +24,8 @@ pub fn not_found(repository: &str, digest: &Digest) -> ApiError {
 }
 
 /// Performs the first step of `BatchCheckLayerAvailability`. A client does not upload a layer that is reported as
-/// available, so a layer without references gets a new grace period unless most of the current one is left.
+/// available, so garbage collection must keep that layer. An unreferenced layer therefore gets a new grace period if
+/// more than a quarter of its current one has passed.
 pub fn touch(
     request: &pb::BatchCheckLayerAvailabilityRequest,
     region: &State,

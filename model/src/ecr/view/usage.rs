@@ -26,7 +26,7 @@ pub enum User {
 #[derive(Debug, Default)]
 pub struct Usage(BTreeMap<Digest, BTreeSet<User>>);
 
-/// The name of each container that uses the repository, and the image that its definition names.
+/// The name and image reference of each container in a task definition that uses the repository.
 type Containers<'a> = Vec<(&'a str, Reference)>;
 
 struct Collector<'a> {
@@ -57,8 +57,8 @@ impl Usage {
         self.0.contains_key(digest)
     }
 
-    /// Returns the services and tasks that need an image. A service that runs the image is not listed a second time as
-    /// a rollback user.
+    /// Returns the services and tasks that need an image. A service that runs the image is listed only once, even if it
+    /// also needs the image for a rollback.
     pub fn users(&self, digest: &Digest) -> impl Iterator<Item = &User> {
         self.0.get(digest).into_iter().flat_map(|users| {
             users.iter().filter(
@@ -95,8 +95,8 @@ impl<'a> Collector<'a> {
         self.add(&task.definition, pinned, user);
     }
 
-    /// Records the user of the containers' images. `pinned` returns the digest that a container's tag was resolved to,
-    /// if it has been resolved.
+    /// Records that a service or task needs the containers' images. `pinned` returns the digest that a container's tag
+    /// was resolved to, if it has been resolved.
     fn add(
         &mut self,
         key: &'a TaskDefinitionKey,

@@ -12,7 +12,8 @@ pub(crate) fn put(context: &mut Context<'_>, provider: &CapacityProvider) -> Rep
     }
     match context.state.capacity_provider(&provider.name) {
         None => check_group_is_free(context.state, provider)?,
-        // Two requests created the provider concurrently. Replacing the first one would leak its Auto Scaling group.
+        // Two requests created the provider concurrently. Replacing the first request's provider would leak its Auto
+        // Scaling group.
         Some(known) if known.is_managed_instances() && known.created_at != provider.created_at => {
             return Err(ApiError::client("The specified capacity provider already exists.").into());
         }

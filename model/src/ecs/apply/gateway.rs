@@ -1,4 +1,4 @@
-//! Applies gateway commands, and removes the load balancer resources of routes that their services have stopped using.
+//! Applies gateway commands. When a service stops using a gateway route, removes that route's load balancer resources.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-/// Stores a gateway. The command is rejected as stale unless the gateway's generation is the stored one plus 1.
+/// Stores a gateway. The command is rejected as stale unless the gateway's generation is one higher than the stored
+/// generation.
 fn put(context: &mut Context<'_>, gateway: &Gateway) -> Reply {
     let tables = &mut context.state.gateways;
     let current = tables.gateway(&gateway.name).map_or(0, |known| known.generation);

@@ -58,7 +58,7 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
         task.observed.stop = Some(unexplained(&task.observed, context.now));
     }
     move_on_instance(context, &known, &task, moved);
-    // A daemon task that starts running may unblock the placement of tasks that wait for a critical daemon.
+    // Other tasks may be waiting for a critical daemon, so they may become placeable when a daemon task starts running.
     moved.offers_more |=
         task.definition.family.daemon().is_some() && task.is_running() && !known.is_running();
     if task.unhealthy_at.is_some() && rollout::is_well_again(&task) {

@@ -14,7 +14,7 @@ enum Exit {
     Failure,
 }
 
-/// Returns whether a task exited with 0 in a service with a restart policy, where that does not count as a crash.
+/// Returns whether a task of a service with a restart policy exited with 0. Such an exit does not count as a crash.
 pub(super) fn has_completed(state: &State, task: &Task) -> bool {
     exit(state, task) == Some(Exit::Success)
 }
@@ -41,8 +41,8 @@ pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) 
     if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
         if exit == Exit::Failure {
             *primary.trouble.abandoned_count.get_or_insert(0) += 1;
-            // Record the failure here, because the planner may scale the task in before it is STOPPED, and then no
-            // crash is recorded.
+            // Record the failure here, because the planner may stop the task for scale-in before it is STOPPED. No
+            // crash would be recorded then.
             primary.trouble.last_failure = Some(failure_of(after, now));
         }
         service.desired_count = service.desired_count.saturating_sub(1);

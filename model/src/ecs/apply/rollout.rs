@@ -63,7 +63,8 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
             }
             if let Some(record) = service.records.current_mut().filter(|record| record.target == *deployment)
             {
-                // If there is no previous revision to replace, the new one gets all traffic from its first task on.
+                // If there is no previous revision to replace, the new revision gets all traffic as soon as its first
+                // task starts.
                 let share = if before.is_some() { 0 } else { ALL };
                 record.shift = Shift { before: *before, share, since: Some(now), ..record.shift };
             }
@@ -269,7 +270,8 @@ pub(super) fn failure_of(task: &Task, at: crate::core::time::Timestamp) -> TaskF
     TaskFailure { task: task.id, reason: explained(task, reason), last_log_lines: last_lines(task), at }
 }
 
-/// Records that a task fails its container or load balancer health checks, once until it recovers.
+/// Records that a task fails its container or load balancer health checks. The failure is not recorded again until the
+/// task has recovered.
 fn note_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
     let now = context.now;
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
@@ -367,7 +369,7 @@ pub(super) fn note_phases(context: &mut Context<'_>, before: &Task, after: &Task
     }
 }
 
-/// Pins a service revision's images to the digests that its first task resolved the tags to.
+/// Pins a service revision's image tags to the digests that the revision's first task resolved.
 pub(super) fn note_images(context: &mut Context<'_>, task: &Task, definition: Option<&TaskDefinition>) {
     let seen = task.observed.containers.iter().filter(|seen| seen.last_status != ContainerStatus::Stopped);
     let known = seen.filter(|seen| seen.image_digest.starts_with("sha256:"));

@@ -46,8 +46,8 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
         return Err(gone("task definition", definition));
     }
     context.state.ended_at.remove(&Ended::Service(key.clone()));
-    // Continue from the generation of an earlier service with this name, so that commands planned for that service are
-    // stale for this one.
+    // Continue from the generation of any earlier service with this name, so that commands planned for the earlier
+    // service are rejected as stale.
     let earlier = context.state.service(key).map_or(0, |earlier| earlier.generation);
     let created = Service { generation: service.generation.max(earlier + 1), ..service.clone() };
     context.state.gateways.express.remove(key);

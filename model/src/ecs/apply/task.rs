@@ -22,7 +22,8 @@ use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::{Ended, State};
 use crate::volume;
 
-/// Records an event about an action in a task. Fails if the task has been purged from the state.
+/// Records an event about an action in a task, such as an exec session. Fails if the task has been purged from the
+/// state.
 pub(crate) fn note(context: &mut Context<'_>, note: &TaskNote) -> Reply {
     if note.message.len() > TASK_NOTE_BYTES {
         return Err(Rejection::Malformed(format!("a note of {} bytes", note.message.len())));
@@ -68,8 +69,8 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
             is_daemon = service.is_daemon();
         }
         if is_daemon {
-            // Other tasks may be waiting for the daemon to be placed first, so announce that these instances can take
-            // more.
+            // Other tasks may be waiting for the daemon to be placed first, so announce that these instances can now
+            // accept them.
             for task in start.tasks.iter().filter(|task| started.contains(&task.id)) {
                 context.instance_changed(task.instance, task.cluster.clone(), true);
             }

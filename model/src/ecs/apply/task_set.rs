@@ -76,7 +76,7 @@ fn unsettle(set: &mut TaskSet, now: Timestamp) {
     }
 }
 
-/// Makes a task set the primary one, and makes its task definition the service's.
+/// Makes a task set the primary one, and sets the service's task definition to that of the task set.
 fn promote(service: &mut Service, id: DeploymentId, now: Timestamp) -> Result<(), Rejection> {
     find(service, id)?;
     for set in &mut service.task_sets {

@@ -122,7 +122,7 @@ pub struct ParseError {
     pub message: String,
 }
 
-/// The facts about a container instance that an expression is evaluated against.
+/// The properties of a container instance that an expression is evaluated against.
 pub trait Instance {
     fn instance(&self) -> &ContainerInstance;
     /// Returns the EC2 API name of the instance's zone, such as `us-east-1a`.

@@ -1,5 +1,5 @@
-//! Divides tasks between the capacity providers of a strategy: first to fill the `base` of the provider that has one,
-//! then in proportion to the weights.
+//! Divides tasks between the capacity providers of a strategy. If a provider has a `base`, that many tasks go to it
+//! first. The rest are divided in proportion to the weights.
 //!
 //! Tasks are removed in the reverse of the order in which they are added, so a given task count always has the same
 //! division.
@@ -45,7 +45,8 @@ impl<'a> Division<'a> {
         Some(name(&self.items[at]))
     }
 
-    /// Removes a task from the provider that is furthest above its share, among those that can spare one.
+    /// Removes a task from the provider that is furthest above its share. Only providers for which `can_spare` returns
+    /// true are considered.
     pub(crate) fn remove(&mut self, mut can_spare: impl FnMut(&str) -> bool) -> Option<&'a str> {
         let rank = |at: usize| {
             let is_beyond = self.beyond_base(at) > 0;
@@ -62,8 +63,8 @@ impl<'a> Division<'a> {
         self.counts[at] - i64::from(self.items[at].base())
     }
 
-    /// Compares two providers by their tasks beyond the base per unit of weight, after subtracting `less` tasks from
-    /// each.
+    /// Compares two providers by the ratio of task count to weight. The count excludes the provider's `base`, and is
+    /// reduced by `less`.
     fn by_share(&self, one: usize, other: usize, less: i64) -> Ordering {
         let scaled =
             |at: usize, by: usize| (self.beyond_base(at) - less) * i64::from(self.items[by].weight());

@@ -22,8 +22,8 @@ pub struct QueueTasks {
 pub struct PlaceTasks {
     /// The placements, in queue order. At most [`crate::core::limits::TASKS_PER_COMMAND`].
     pub placings: Vec<Placing>,
-    /// A queued task that these placements overtook. Instances are reserved for it from now on, so that it does not
-    /// starve.
+    /// A queued task that these placements overtook. From now on, instances are reserved for that task, so that it does
+    /// not starve.
     #[serde(default)]
     pub claim: Option<TaskId>,
 }

@@ -16,8 +16,9 @@ use crate::ecs::service::task_set::TaskSet;
 pub enum RolloutStep {
     /// These tasks fail their health checks, and count as failures from now on.
     Unhealthy(Vec<TaskId>),
-    /// These tasks fail their health checks during a deployment, but ran for a long time before that was detected, for
-    /// example because of a grace period. They count for the circuit breaker regardless of how long they ran.
+    /// These tasks fail their health checks during a deployment. They ran for a long time before the failure was
+    /// detected, for example because of a grace period. They count for the circuit breaker regardless of how long they
+    /// ran.
     UnhealthyLate(Vec<TaskId>),
     /// Resets the service deployment's failure count, because a task became healthy.
     ForgetFailures,
@@ -59,7 +60,8 @@ pub enum RolloutStep {
         deployment: DeploymentId,
         /// The target groups to store in `ServiceRevision::groups`.
         groups: Vec<String>,
-        /// The revision that currently receives the traffic, if it should keep receiving it until traffic is shifted.
+        /// The revision that currently receives the traffic. Set if that revision should keep the traffic until the
+        /// traffic shift.
         before: Option<DeploymentId>,
     },
     /// Sets the target revision's share of the traffic, in thousandths.

@@ -20,8 +20,8 @@ pub struct Decision {
     pub asked: u32,
     /// The number of considered instances that could run the task.
     pub fitting: u32,
-    /// The first reason that excluded each of the other instances, with the number of instances for each reason, most
-    /// frequent first. At most [`crate::ecs::limits::DECISION_FILTERS`].
+    /// Why the other instances were excluded: each instance's first reason, with the number of instances per reason,
+    /// most frequent first. At most [`crate::ecs::limits::DECISION_FILTERS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filtered: Vec<(String, u32)>,
     /// Each strategy's value for the chosen instance, in strategy order: the task count for `spread`, the free amount

@@ -21,11 +21,13 @@ pub(super) struct Counts {
     pub(super) ceiling: u32,
     /// The number of RUNNING and PENDING tasks of every category, including those that are stopping.
     pub(super) occupied: u32,
-    /// The number of tasks in `occupied` that will stop without further action, and so free room under the ceiling.
+    /// The number of tasks in `occupied` that will stop without further action, and so free room under
+    /// `maximumPercent`.
     pub(super) leaving: u32,
     /// The number of current tasks (those of the primary deployment that stay), including PENDING ones.
     pub(super) current: u32,
-    /// The number of current tasks that are confirmed to exist, so that they can safely be counted as surplus.
+    /// The number of current tasks (those of the primary deployment that stay) that are confirmed to exist. Only these
+    /// can safely be counted as surplus.
     pub(super) current_settled: u32,
     /// The number of tasks in `current_settled` that are healthy.
     pub(super) current_healthy: u32,
@@ -46,8 +48,8 @@ pub(super) struct Counts {
 pub(super) struct Starts {
     /// The number of tasks to start now.
     pub(super) now: u32,
-    /// The number of further tasks that are needed, but that the ceiling blocks even after the stopping tasks have
-    /// ended.
+    /// The number of further tasks that are needed but cannot start. `maximumPercent` would block them even after the
+    /// stopping tasks have ended.
     pub(super) blocked: u32,
 }
 
@@ -68,7 +70,7 @@ pub(super) struct Stops {
 // === impl Counts ===
 
 impl Counts {
-    /// Computes how many tasks to start: the missing ones, as far as the ceiling allows.
+    /// Computes how many tasks to start: as many of the missing tasks as `maximumPercent` allows.
     pub(super) fn starts(&self) -> Starts {
         let wanted = self.desired.saturating_sub(self.current);
         let room = self.ceiling.saturating_sub(self.occupied);
@@ -83,8 +85,8 @@ impl Counts {
         let mut blocked = starts.blocked;
         let mut stops = Stops::default();
 
-        // Old tasks that are not known to be healthy may be the only ones serving. Stop them only once the floor is
-        // reached without them, or to make room under the ceiling for a replacement.
+        // Old tasks that are not known to be healthy may be the only ones serving. Stop them only once other tasks
+        // satisfy `minimumHealthyPercent`, or to make room for a replacement within `maximumPercent`.
         let needed = self.floor.saturating_sub(healthy);
         stops.old_shaky = self.old_shaky.saturating_sub(needed).max(self.old_shaky.min(blocked));
         blocked = blocked.saturating_sub(stops.old_shaky);

@@ -25,15 +25,15 @@ use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 
-/// The percentage of unreachable instances from which the silence is treated as a failure of the whole zone rather than
-/// of single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
+/// If at least this percentage of a zone's instances is unreachable, the whole zone is assumed to have failed rather
+/// than single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
 pub const GONE_PERCENT: usize = 55;
 
-/// How long after an agent shuts down its stale heartbeats may still be reported.
+/// The time after an agent's shutdown during which its stale heartbeats may still be reported.
 const ECHO: Duration = Duration::from_secs(6);
 
-/// Decides which of the silent instances to declare lost. `silent` maps each connected instance without a live session
-/// to how long it has had none.
+/// Decides which of the silent instances to declare lost. `silent` holds each connected instance that has no live agent
+/// session, with the duration of its silence.
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
     let zones = zones(view, silent);
     let mut plan = Plan::default();
@@ -51,8 +51,8 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
 }
 
 /// Returns the commands that mark instances as connected again after a heartbeat. Heartbeats within [`ECHO`] of an
-/// agent's shutdown may be stale and are ignored. If they continue beyond that, the agent is running and the shutdown
-/// notice was applied late.
+/// agent's shutdown may be stale and are ignored. Later heartbeats mean that the agent is running, and that its
+/// shutdown notice was applied late.
 pub fn returned(view: &State, heard: &[InstanceId], now: Timestamp) -> Vec<Command> {
     let is_back = |id: &&InstanceId| {
         let ended_at = view.instance(**id).and_then(|instance| instance.agent_ended_at);
@@ -121,7 +121,7 @@ impl Zone {
                 return;
             }
             if allowed == 0 {
-                // This instance must wait, because the zone is rate-limited or the plan is full.
+                // This instance is not declared lost yet, because the zone is rate-limited or the plan is full.
                 plan.wake_at(if slowed { not_before.max(now) } else { now });
                 return;
             }

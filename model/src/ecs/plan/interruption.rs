@@ -19,7 +19,8 @@ use crate::state::State;
 /// The stop timeout of a container that does not set its own. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Applies the Spot hours of every instance, and stops the Spot tasks that are due on interrupted instances.
+/// Starts and ends interruptions according to each instance's daily hours for Spot tasks. Also stops the Spot tasks
+/// that are due to stop on interrupted instances.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for instance in view.instances().filter(|instance| instance.status != InstanceStatus::Inactive) {

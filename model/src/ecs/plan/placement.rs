@@ -92,16 +92,17 @@ pub struct Placer<'a> {
 struct Candidate<'a> {
     instance: &'a ContainerInstance,
     /// The resources held on the instance, including tasks placed during this plan and reservations for daemons. `None`
-    /// while that equals the value in the view.
+    /// as long as they equal the held resources in the view.
     held: Option<Box<Requirements>>,
     /// The number of tasks placed on the instance during this plan.
     placed: u32,
-    /// The number of tasks in `placed` that another placer placed for a different task group.
+    /// The number of tasks in `placed` that belong to a different task group and were placed by another placer.
     foreign: u32,
     /// Whether the instance is reserved for another queued task.
     is_kept: bool,
-    /// For the `random` strategy, the virtual time of the instance's next turn; the lowest wins. Each instance advances
-    /// by its own random intervals, so the order has no pattern and only the chosen instance needs a new value.
+    /// For the `random` strategy, the virtual time of the instance's next turn; the instance with the lowest time is
+    /// chosen. Each instance's time advances by its own random intervals, so the order has no pattern. Only the chosen
+    /// instance needs a new value after a placement.
     turn: u64,
     /// The number of tasks on the instance that `spread` counts: those of the service or group that are not leaving.
     staying: u32,
@@ -197,7 +198,7 @@ impl<'a> Placer<'a> {
         placer
     }
 
-    /// Places one task. If it fits nowhere, returns every instance's reasons.
+    /// Places one task. If it fits nowhere, returns the reasons why each instance cannot run it.
     pub fn place(&mut self, needs: &Requirements) -> Result<InstanceId, Refusals> {
         let mut ranked = self.ranked(needs);
         let chosen = self.choose(&mut ranked);
@@ -375,8 +376,8 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Returns the random interval between two of an instance's turns under the `random` strategy. It is small enough that
-/// the sum over a full instance's tasks cannot overflow.
+/// Returns the random interval between two of an instance's turns under the `random` strategy. Intervals are small, so
+/// their sum cannot overflow even if the instance gets the maximum number of tasks.
 fn interval(seed: u64, id: InstanceId, turn: u32) -> u64 {
     shuffled(seed, id.number(), turn) >> 16
 }

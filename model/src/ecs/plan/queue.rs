@@ -90,7 +90,8 @@ struct Round<'a> {
     claimed: BTreeSet<i32>,
     /// The first task that did not fit and is eligible for a claim (a reservation of instances).
     passed: Option<TaskId>,
-    /// The task that gets a claim: set to `passed` once a later task has overtaken it.
+    /// The task that gets a claim (a reservation of instances). Set to `passed` once a later task has overtaken that
+    /// task.
     claim: Option<TaskId>,
 }
 

@@ -63,7 +63,8 @@ pub(super) struct Ranking<'a> {
 #[derive(Default)]
 struct Group {
     tasks: u64,
-    /// The branches that represent this attribute value: one under each combination of values at the higher levels.
+    /// The branches that represent this attribute value. There is one under each combination of values higher in the
+    /// tree.
     branches: Vec<usize>,
 }
 
@@ -114,8 +115,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Returns the leaf for members whose attributes have the values that `value` returns, creating the leaf if
-    /// necessary.
+    /// Returns the leaf for a member, creating the leaf if necessary. `value` returns the member's value for an
+    /// attribute name.
     pub(super) fn cell(&mut self, value: impl Fn(&str) -> Option<&'a str>) -> CellId {
         let mut at = 0;
         for level in 0..self.levels.len() {
@@ -146,12 +147,12 @@ impl<'a> Ranking<'a> {
         child
     }
 
-    /// Adds `tasks` to the task count of every group (such as the zone) that the cell belongs to.
+    /// Adds `tasks` to the task count of every group (such as the zone) that the leaf `cell` belongs to.
     pub(super) fn count_more(&mut self, cell: CellId, tasks: u32) {
         self.recount(cell, |counted| counted + u64::from(tasks));
     }
 
-    /// Subtracts one from the task count of every group that the cell belongs to.
+    /// Subtracts one from the task count of every group (such as the zone) that the leaf `cell` belongs to.
     pub(super) fn count_less(&mut self, cell: CellId) {
         self.recount(cell, |counted| counted.saturating_sub(1));
     }
@@ -174,7 +175,8 @@ impl<'a> Ranking<'a> {
         self.touch(cell.0);
     }
 
-    /// Returns the full score, including the shared ranks, of the member that [`Ranking::pop`] would return.
+    /// Returns the full score of the member that [`Ranking::pop`] would return. It includes the ranks that members
+    /// share, such as that of their zone.
     pub(super) fn best(&mut self) -> Option<Score> {
         self.settle();
         let root = &self.branches[0];
@@ -238,7 +240,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Returns the score of a branch's best member, with the shared ranks of this level and all lower levels filled in.
+    /// Returns the score of a branch's best member, including the ranks of the spread attributes at this tree level and
+    /// below.
     fn score(&self, at: usize) -> Option<Score> {
         let branch = &self.branches[at];
         let mut score = if branch.depth < self.levels.len() {

@@ -55,8 +55,8 @@ pub fn plan(view: &State, now: Timestamp, policy: &Policy) -> Plan {
     plan
 }
 
-/// Returns the end time of the newest stopped task that must be removed to leave only `most`, or `None` if there is no
-/// surplus.
+/// If there are more than `most` stopped tasks, the oldest are surplus. Returns the end time of the newest surplus
+/// task, or `None` if there is no surplus.
 fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
     let mut ended: Vec<Timestamp> =
         view.ended().filter(|(what, _)| matches!(what, Ended::Task(_))).map(|(_, at)| at).collect();
@@ -65,8 +65,8 @@ fn crowded_out(view: &State, most: usize) -> Option<Timestamp> {
     Some(*newest)
 }
 
-/// Returns the minimum interval between reaper runs. It batches removals, because with a steady stream of short tasks
-/// something is always expiring.
+/// Returns the minimum interval between reaper runs. The interval batches removals, because with a steady stream of
+/// short tasks something is always expiring.
 fn patience(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }

@@ -277,8 +277,8 @@ impl<'a> Examined<'a> {
         tasks.filter(|task| task.is_running() && view.is_reachable(task)).collect()
     }
 
-    /// Returns the earliest time for automatic rebalancing: `rebalance_after` past the latest task start or instance
-    /// connection.
+    /// Returns the earliest time for automatic rebalancing: `rebalance_after` after the most recent task start or
+    /// instance connection.
     fn unrest(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
         let started = tasks.iter().filter_map(|task| task.observed.started_at).max();
         let joined = hosts.last_joined(self.view, self.service);
@@ -321,8 +321,8 @@ impl<'a> Examined<'a> {
         moves
     }
 
-    /// Returns the tasks to try moving, in scale-in order. Only one task per instance is returned, since moving any
-    /// other there has the same effect. Tasks with scale-in protection are excluded.
+    /// Returns the tasks to try moving, in scale-in order. Only one task per instance is returned, because moving any
+    /// other task of that instance has the same effect. Tasks with scale-in protection are excluded.
     fn candidates(
         &self,
         tasks: &[&'a Task],
@@ -368,7 +368,8 @@ impl<'a> Examined<'a> {
 const SERVICES_PER_TURN: usize = 32;
 const TURN_MS: i64 = 5_000;
 
-/// The maximum number of source instances tried for one move. The remaining instances have fewer tasks of the service.
+/// The maximum number of source instances tried for one move. Any further instances have fewer tasks of the service
+/// than those tried.
 const CANDIDATES: usize = 8;
 
 /// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,

@@ -16,7 +16,7 @@ use crate::ecs::placement::{PackField, SpreadField, Strategy};
 use crate::ecs::task::Task;
 use crate::state::State;
 
-/// How useful a task is to its service. Tasks in earlier variants are stopped first.
+/// How useful a task is to its service. The variants are in the order in which tasks are stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     /// The task's instance was declared lost.
@@ -49,8 +49,8 @@ struct Host<'a> {
     counted: u32,
     /// The CPU units and MiB of memory held by the tasks that the iterator has already returned.
     freed: (u64, u64),
-    /// The candidate tasks, with the next one to stop last. Their relative order does not depend on the host's changing
-    /// counts.
+    /// The candidate tasks. The last element is the next task to stop. Their relative order does not depend on the
+    /// host's changing counts.
     tasks: Vec<(Score, &'a Task)>,
 }
 

@@ -59,7 +59,7 @@ mod task_sets;
 /// regardless.
 const PLACEMENT_RETRY: Duration = Duration::from_secs(10);
 
-/// The maximum number of tasks that one plan starts; the next plan continues. It is large enough to amortise the
+/// The maximum number of tasks that one plan starts; the next plan continues. The limit is large enough to amortise the
 /// placer's setup, and small enough for the plan to be applied before the state changes much.
 const STARTS_PER_PLAN: u32 = 10_000;
 
@@ -184,7 +184,8 @@ impl<'a> Round<'a, '_> {
         let counts = census.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
         if self.dismiss_waiting(census) {
-            // Stop here, so that the next pass counts tasks without the dismissed ones.
+            // End the pass here, so that the next pass counts the tasks without the queued tasks that were just
+            // stopped.
             return (texts, steps, true);
         }
         if self.primary.trouble.halted {
@@ -357,8 +358,8 @@ impl<'a> Round<'a, '_> {
         }
     }
 
-    /// Returns whether scale-in protection keeps scale-in and deployments from stopping the task. It does not cover a
-    /// task that fails its health check or is on a DRAINING instance.
+    /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
+    /// that fails its health check or is on a DRAINING instance is not protected.
     fn is_protected(&self, present: &Present<'_>) -> bool {
         let may_be = matches!(present.part, Part::Current | Part::Old);
         may_be && self.view.protected_until(present.task.id, self.now).is_some()

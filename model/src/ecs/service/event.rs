@@ -5,24 +5,26 @@ use serde::{Deserialize, Serialize};
 use crate::core::id::Revision;
 use crate::core::time::Timestamp;
 
-/// The feature level from which the log has [`NewEvent::Action`].
+/// The lowest feature level at which the Raft log may contain [`NewEvent::Action`].
 pub const ACTION_LEVEL: u32 = 18;
 
 /// A recorded event of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceEvent {
-    /// The revision that recorded it, and its position among the events of that revision.
+    /// The state revision that recorded the event, and the event's position among the events of that revision.
     pub id: (Revision, u32),
-    /// When it was recorded.
+    /// When the event was recorded.
     pub created_at: Timestamp,
-    /// ECS's text.
+    /// The event's message, in ECS's wording.
     pub message: String,
-    /// Set if the event is also a service action, and was recorded at [`ACTION_LEVEL`] or later.
+    /// Set if the event is also an "ECS Service Action" for EventBridge, and was recorded at feature level
+    /// [`ACTION_LEVEL`] or higher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<ServiceAction>,
 }
 
-/// An event that a planner proposes. It has no tag, because older log entries have only the text.
+/// A service event that a planner proposes. The enum is untagged, because log entries from before [`ACTION_LEVEL`] hold
+/// only the message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum NewEvent {
@@ -30,9 +32,9 @@ pub enum NewEvent {
     Text(String),
     /// An event that EventBridge also delivers, as an "ECS Service Action".
     Action {
-        /// Decides the `eventName`.
+        /// The kind of service action, which determines the `eventName` in EventBridge.
         action: ServiceAction,
-        /// ECS's text.
+        /// The event's message, in ECS's wording.
         message: String,
     },
 }
@@ -57,7 +59,7 @@ impl NewEvent {
         message
     }
 
-    /// `None` for a plain text.
+    /// Returns the kind of service action, or `None` if the event is only a message.
     pub fn action(&self) -> Option<ServiceAction> {
         match self {
             Self::Text(_) => None,
@@ -75,7 +77,7 @@ impl From<String> for NewEvent {
 // === impl ServiceAction ===
 
 impl ServiceAction {
-    /// An event of this kind.
+    /// Creates an event of this kind with the given message.
     pub fn with(self, message: String) -> NewEvent {
         NewEvent::Action { action: self, message }
     }
@@ -89,7 +91,8 @@ impl ServiceAction {
         }
     }
 
-    /// The kind of an event that was logged below [`ACTION_LEVEL`]. Old entries depend on these texts, so they never change.
+    /// Derives the kind of service action from the message of an event that was logged below feature level
+    /// [`ACTION_LEVEL`]. Those log entries depend on these texts, so the texts must never change.
     pub(crate) fn of_old_text(message: &str) -> Option<Self> {
         let (_, text) = message.split_once(") ")?;
         let prefixes = [

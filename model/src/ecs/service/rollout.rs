@@ -44,8 +44,9 @@ pub struct ServiceRevision {
     /// the same digests even if a tag has moved.
     #[serde(default)]
     pub images: BTreeMap<String, String>,
-    /// The ARN of the target group assigned to this revision for each load balancer, or an empty string if the load
-    /// balancer has only one. The list is empty until the groups are assigned, before the first task starts.
+    /// For each load balancer, the ARN of the target group assigned to this revision. The string is empty if the load
+    /// balancer has only one target group. The list is empty until the groups are assigned, which happens before the
+    /// first task starts.
     #[serde(default)]
     pub groups: Vec<String>,
 }
@@ -132,7 +133,7 @@ pub enum ServiceDeploymentStatus {
 /// involve traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// Applies only if more than one revision had tasks when the deployment began.
+    /// This stage runs only if more than one revision had tasks when the deployment began.
     ReconcileService,
     /// No task of the target revision has been started yet.
     PreScaleUp,
@@ -144,7 +145,7 @@ pub enum Stage {
     TestTrafficShift,
     /// Test traffic has shifted to the target revision.
     PostTestTrafficShift,
-    /// Precedes each step of the production traffic shift.
+    /// The stage before each step of the production traffic shift.
     PreProductionTrafficShift,
     /// Production traffic is shifting to the target revision.
     ProductionTrafficShift,

@@ -10,13 +10,13 @@ use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::volume::Attachment;
 
-/// A task's placement inputs, and the placement decisions other than the instance.
+/// A task's placement inputs, and what placement decided for the task apart from the choice of instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheduling {
     /// The placement constraints and strategies of the request. A service task uses those of its service instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Arc<PlacementRules>>,
-    /// The task that this task replaces. The old task runs until this one is healthy.
+    /// The older task that is being replaced. It keeps running until its replacement is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<TaskId>,
     /// The GPUs assigned exclusively to the task's containers, in container order.
@@ -31,7 +31,7 @@ pub struct Scheduling {
     /// The task's persistent volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Attachment>,
-    /// Whether the task may run only while its host holds a lease.
+    /// Whether the task is fenced: it may run only while its host holds a time-limited lease from the controllers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
     /// The task's network interface in a VPC. `None` for an ordinary task in the default VPC.
@@ -46,7 +46,7 @@ pub struct Queueing {
     pub priority: i32,
     /// When the task stops waiting for placement. `None` means that it waits indefinitely.
     pub deadline: Option<Timestamp>,
-    /// When the queue began to reserve instances for the task, because other tasks kept overtaking it.
+    /// When the queue began to reserve instances for the task, because other tasks were repeatedly placed ahead of it.
     #[serde(default)]
     pub claimed_at: Option<Timestamp>,
 }

@@ -1,5 +1,6 @@
-//! The task status that the ECS API shows. A task with its own IP address passes through more statuses than its agent
-//! distinguishes, so the missing ones are derived. The result is only for display: planners read the observed status.
+//! The task status that the ECS API shows. In ECS, a task with its own IP address passes through statuses that Berth's
+//! agent does not report, so this module derives them. The result is only for display: planners read the observed
+//! status.
 
 use super::{ContainerStatus, DesiredStatus, Task, TaskStatus};
 

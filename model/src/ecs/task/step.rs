@@ -71,8 +71,8 @@ pub struct Desired<'a> {
     pub containers: &'a [Container],
 }
 
-/// A container's lifecycle stage. The stage only moves forward, except when the container restarts in place, or is
-/// recreated because the host ports chosen for it were already taken.
+/// A container's lifecycle stage. The stage moves backwards in only two cases: the container restarts in place, or it
+/// is recreated because its chosen host ports were already taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The container's image has not been pulled yet.
@@ -135,8 +135,8 @@ pub enum Action {
     Start,
     /// Signal the container to stop, and kill it if it does not.
     Stop,
-    /// Abandon a container that never started, because the task is stopping, or because the container is not essential
-    /// and its dependencies can never be satisfied.
+    /// Abandon a container that never started. Either the task is stopping, or the container is not essential and its
+    /// dependencies can never be satisfied.
     Discard,
 }
 
@@ -197,7 +197,7 @@ pub fn can_be_ordered(containers: &[Container]) -> bool {
         return false;
     }
     let mut ordered = vec![false; containers.len()];
-    // Each round orders at least one more container, unless the remaining containers are blocked by a cycle.
+    // Each iteration orders at least one more container, unless the remaining containers are blocked by a cycle.
     for _ in 0..containers.len() {
         for (at, container) in containers.iter().enumerate() {
             ordered[at] = ordered[at] || container.depends_on.iter().all(|edge| ordered[edge.on]);

@@ -107,8 +107,8 @@ fn known(name: Option<i32>) -> Result<(pb::SettingName, Rules), ApiError> {
     rules.ok_or_else(|| ApiError::invalid("Setting name can not be blank."))
 }
 
-/// Returns the principal ARN that a request refers to, which is the caller's if `given` is absent or empty. A given ARN
-/// must be the root, a user or a role of this account.
+/// Returns the principal ARN that a request refers to: `given`, or the caller's ARN if `given` is absent or empty. A
+/// given ARN must name this account's root user, or one of its users or roles.
 fn principal(given: Option<&str>, view: &State, admission: &Admission) -> Result<String, ApiError> {
     let Some(arn) = given.filter(|arn| !arn.is_empty()) else { return Ok(admission.principal.clone()) };
     let scope = view.scope();

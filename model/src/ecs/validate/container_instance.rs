@@ -68,7 +68,7 @@ pub fn update_state(
     Ok(StateUpdate { ids, failures, command })
 }
 
-/// Validates DeregisterContainerInstance. Whether running tasks prevent it is checked when the command is applied.
+/// Validates DeregisterContainerInstance. The check for running tasks happens later, when the command is applied.
 pub fn deregister(request: &pb::DeregisterContainerInstanceRequest, view: &State) -> Accepted<InstanceId> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let reference = request.container_instance.as_deref().filter(|text| !text.is_empty());

@@ -26,8 +26,8 @@ use definition::Tasks;
 
 /// The default health check path. Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
 const HEALTH_CHECK_PATH: &str = "/ping";
-/// The default health check grace period. With this value, three tasks that never become healthy trip the circuit
-/// breaker within the ten minutes that clients wait by default.
+/// The default health check grace period. It is short enough that three tasks which never become healthy trip the
+/// circuit breaker within ten minutes, the default wait of clients.
 const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The name of the gateway that Express services share in clusters that have no other gateway.
 const SHARED: &str = "express";

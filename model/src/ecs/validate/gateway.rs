@@ -134,8 +134,8 @@ fn configuration(
     })
 }
 
-/// Rejects a gateway configuration that would otherwise fail only when its first service is created. Does a dry run
-/// that creates the load balancer and listener on a draft, which is then discarded.
+/// Checks a gateway's configuration with a dry run, which creates the load balancer and listener on a discarded copy of
+/// the state. Without this check, a bad configuration would fail only when the gateway's first service is created.
 fn try_out(gateway: &Gateway, view: &State, admission: &Admission) -> Result<(), ApiError> {
     let (mut draft, mut admission) = (Draft::new(view, admission), admission.clone());
     draft.add(put(gateway.clone()))?;

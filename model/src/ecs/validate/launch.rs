@@ -104,8 +104,8 @@ impl Launch<'_> {
         if !self.strategy.is_empty() {
             return strategy::of_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
-        // Skip the cluster's default strategy if it would leave tasks unplaceable that could run without it. Earlier
-        // versions stored default strategies whose providers have no hosts.
+        // Skip the cluster's default strategy if the tasks could run without it but not with it. Earlier Berth versions
+        // stored default strategies whose providers have no hosts.
         let default = &self.cluster.spec.default_capacity_provider_strategy;
         let applies = asked.is_none()
             && if is_custom(default) {
@@ -129,7 +129,8 @@ impl Launched {
         self.strategy.is_empty().then_some(self.launch_type.into())
     }
 
-    /// Returns the launch-related fields that a task echoes. They are empty for the default EC2 launch type.
+    /// Returns the launch-related fields that API responses show for a task. They are empty for the default EC2 launch
+    /// type.
     pub(super) fn shown(&self, definition: &pb::TaskDefinition) -> pb::Task {
         match (self.launch_type, &self.platform_version) {
             (pb::LaunchType::Fargate, version) => {
@@ -183,7 +184,7 @@ fn newer_than_old(definition: &pb::TaskDefinition) -> Option<&'static str> {
 }
 
 /// Parses a request's placement constraints and strategies, and adds a constraint for its subnets. Fargate requests may
-/// not have any, because Fargate hides its hosts from callers.
+/// not specify constraints or strategies, because Fargate hides its hosts from callers.
 pub(super) fn rules(
     is_fargate: bool,
     constraints: &[pb::PlacementConstraint],
@@ -287,8 +288,8 @@ fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) ->
     Ok(())
 }
 
-/// Rejects task definition features that are accepted at registration and not covered by required attributes, but that
-/// no instance would honour.
+/// Rejects task definition features that no instance would honour. Registration accepts these features, and no required
+/// instance attribute prevents such a task from being placed.
 fn check_runnable(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let requirements = definition.container_definitions.iter().flat_map(|one| &one.resource_requirements);
     requirements.map(gpus).try_fold(0, |_, count| count.map(|_| 0))?;

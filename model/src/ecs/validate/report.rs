@@ -56,8 +56,8 @@ fn address(report: &agent::TaskReport) -> Result<Option<Ipv4Addr>, String> {
     text.map(|text| text.parse().map_err(|_| format!("{text:?} is not a valid address"))).transpose()
 }
 
-/// Parses the reported stop reason. Its time is when the task began to stop or, if that is missing, when it finished
-/// stopping.
+/// Parses the reported stop reason. The stop is dated to when the task began to stop or, if the report lacks that time,
+/// to when it finished stopping.
 fn stop(report: &agent::TaskReport) -> Result<Option<Stop>, String> {
     let Some(number) = report.stop_code else { return Ok(None) };
     let code = pb::TaskStopCode::try_from(number).map_err(|_| format!("unknown stop code {number}"))?;

@@ -159,7 +159,7 @@ pub fn go_on(
 }
 
 /// Validates RollBackService. `revision` is an ARN or a number. It defaults to the last successful revision other than
-/// the current one or, if none has succeeded, to the previous revision.
+/// the current one. If there is no such revision, it defaults to the previous revision.
 pub fn roll_back(
     cluster: Option<&str>,
     service: Option<&str>,
@@ -201,8 +201,8 @@ pub fn roll_back(
     let mut spec = reverted(&service.spec, &revision.spec).to_owned_message();
     service.restore_pairs(&mut spec.load_balancers);
     if service.settings.shifting.is_some() && spec.load_balancers != revision.spec.load_balancers {
-        // The revision predates the traffic-shifting strategy, which needs both target groups, so deploy an amended
-        // copy of it.
+        // The revision dates from before the service had a traffic-shifting strategy. That strategy needs two target
+        // groups, so deploy a copy of the revision that has both.
         let (id, task_definition) = (admission.ids.deployment(), revision.task_definition.clone());
         let update = ServiceUpdate {
             key: key.clone(),

@@ -153,7 +153,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    /// Returns the narrowest indexed set of tasks that contains all matches.
+    /// Returns the candidate tasks from the most selective index that covers all tasks matching the filters.
     fn smallest_set<'b>(&'b self, cluster: &'b ClusterName) -> TaskSet<'b> {
         match (&self.service, self.instance) {
             (Some(service), _) => TaskSet::Service(service),

@@ -1,8 +1,8 @@
 //! Validates requests for task definitions.
 //!
-//! A definition is inspected only as far as needed to apply ECS's validation rules and to compute its `Facts`. It is
-//! stored as the message that the client sent, with the defaults that ECS echoes filled in. Registering the output of
-//! DescribeTaskDefinition yields an equal definition.
+//! A definition is inspected only as far as needed to apply ECS's validation rules, and to derive the requirements and
+//! settings that planners read (`Facts`). It is stored as the message that the client sent, plus the defaults that ECS
+//! adds in its responses. Registering the output of DescribeTaskDefinition yields an equal definition.
 
 use std::sync::Arc;
 
@@ -241,7 +241,8 @@ fn given(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
-/// Validates a task definition by ECS's rules, fills in ECS's defaults, and computes its `Facts`.
+/// Validates a task definition by ECS's rules, fills in ECS's defaults, and derives the requirements and settings that
+/// planners read (`Facts`).
 fn normalize(
     mut definition: pb::TaskDefinition,
     view: &State,

@@ -173,8 +173,8 @@ pub(crate) fn has_capacity(view: &State, cluster: &ClusterName, name: &str) -> b
         || instances.any(|instance| instance.attribute(ATTRIBUTE) == Some(name))
 }
 
-/// Returns a hint for a task that fits nowhere and has no capacity provider strategy, if a provider of its cluster
-/// would have scaled out with one.
+/// Returns a hint for a task that fits nowhere and has no capacity provider strategy. There is a hint only if a
+/// strategy would have made one of the cluster's providers scale out.
 pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
     let names = available_in(view, view.cluster(cluster)?);
     let mut providers = names.iter().filter_map(|name| view.capacity_provider(name));
@@ -184,8 +184,8 @@ pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<Strin
     ))
 }
 
-/// Returns the queued tasks that an Auto Scaling group must add capacity for, given that its machines join `cluster`.
-/// No task waits for two groups.
+/// Returns the queued tasks that an Auto Scaling group must add capacity for. `cluster` is the cluster that the group's
+/// machines join. No task is returned for more than one group.
 pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) -> Vec<&'a Task> {
     let provider = of_group(view, &group.name).filter(|provider| settings(provider).is_scaling);
     let mut waiting = Vec::new();
@@ -216,8 +216,8 @@ pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> 
     }
 }
 
-/// Returns whether a persistent volume binds tasks with these `facts` to one instance, so that adding an instance
-/// cannot help to place them.
+/// Returns whether a persistent volume binds a task to one instance, so that adding an instance cannot help to place
+/// it. `facts` holds the requirements derived from the task definition.
 pub(crate) fn is_pinned(
     view: &State,
     cluster: &ClusterName,
@@ -235,8 +235,8 @@ fn is_in(strategy: &[pb::CapacityProviderStrategyItem], name: &str) -> bool {
 // === impl Supply ===
 
 impl<'a> Supply<'a> {
-    /// Returns the source of new instances for a Fargate task, or for a task of the capacity provider `pool`. With
-    /// `None`, the task does not wait for capacity.
+    /// Returns the source of new instances for a Fargate task, or for a task of the capacity provider `pool`. Returns
+    /// `None` if there is no source, in which case the task does not wait for capacity.
     pub fn of(view: &'a State, cluster: &ClusterName, is_fargate: bool, pool: Option<&str>) -> Option<Self> {
         if is_fargate {
             return fargate::backing_group(view, cluster).map(Self::Fargate);

@@ -22,8 +22,8 @@ pub const LATEST: &str = "LATEST";
 pub const NEWEST_VERSION: &str = "1.4.0";
 /// The platform family of Fargate tasks and services. Source: ECS API, `Task.platformFamily`.
 pub const FAMILY: &str = "Linux";
-/// The attribute of an agent that can isolate tasks from their host and from its other tasks. Early agent versions
-/// cannot.
+/// The attribute that marks an agent as able to isolate tasks from their host and from each other. Early agent versions
+/// cannot do this.
 pub const SHARED: &str = "berth.isolation.shared";
 /// The attribute of an agent that can also isolate tasks from the host's kernel, in a gVisor sandbox.
 pub const SANDBOX: &str = "berth.isolation.sandbox";
@@ -31,7 +31,7 @@ pub const SANDBOX: &str = "berth.isolation.sandbox";
 /// instance with the attribute `berth.fargate=false`.
 const CONSTRAINT: &str = "attribute:berth.isolation.shared exists and not(attribute:berth.fargate == false)";
 
-/// The additional placement constraint of FARGATE_SPOT tasks: the instance must not be interrupted. See
+/// The additional placement constraint of FARGATE_SPOT tasks: the instance must not have a Spot interruption. See
 /// [`crate::ecs::interruption`].
 const SPOT_CONSTRAINT: &str = "attribute:berth.interrupted !exists";
 
@@ -56,9 +56,9 @@ pub fn rules() -> PlacementRules {
     PlacementRules { constraints: vec![Constraint::MemberOf(CONSTRAINT.to_owned())], ..Default::default() }
 }
 
-/// Adds the constraints for FARGATE_SPOT (no interrupted instances) and for clusters that require sandboxes to `rules`.
-/// `strategy` is `Some`, possibly empty, for Fargate tasks. For other tasks it is `None`, and the rules are returned
-/// unchanged.
+/// Adds placement constraints to `rules`: FARGATE_SPOT tasks avoid interrupted instances, and Fargate tasks need a
+/// sandbox-capable instance if their cluster requires sandboxes. `strategy` is `Some`, possibly empty, for Fargate
+/// tasks. For other tasks it is `None`, and the rules are returned unchanged.
 pub fn placement<'a>(
     mut rules: Cow<'a, PlacementRules>,
     strategy: Option<&[pb::CapacityProviderStrategyItem]>,

@@ -1,7 +1,7 @@
 //! Decides whether a task fits on a container instance. Every placement condition is implemented here, once.
 //!
-//! The placer checks all instances with it, `apply` checks the chosen instance again, and placement explanations list
-//! the conditions that failed. The resource conditions are in [`fits`], which the agent also calls.
+//! The placer checks all instances with this module, `apply` checks the chosen instance again, and placement
+//! explanations list the conditions that failed. The resource conditions are in [`fits`], which the agent also calls.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -49,7 +49,8 @@ pub struct Situation<'a> {
     pub tasks: u32,
     /// The number of tasks on the instance that have not stopped and share the new task's service or task group.
     pub group: u32,
-    /// The task group of any tasks that the current plan has placed on the instance and that are not in the view yet.
+    /// The task group of the tasks that the current plan has already placed on the instance, if any. Those tasks are
+    /// not in the view yet.
     pub placed_group: Option<&'a str>,
     /// A DAEMON service whose task must be placed on the instance before other tasks.
     pub awaits: Option<&'a ServiceName>,
@@ -81,8 +82,8 @@ impl<'a> Conditions<'a> {
         conditions
     }
 
-    /// Adds the conditions that depend on the state: the location of the task's volumes, and whether its service needs
-    /// fencing.
+    /// Adds the conditions that depend on the state: the location of the task's volumes, and whether the host must
+    /// support fencing because the service sets `atMostOne`.
     pub fn in_state(
         self,
         view: &State,
@@ -94,8 +95,8 @@ impl<'a> Conditions<'a> {
         Self { volumes, needs_fencing: service.is_some_and(|service| service.settings.at_most_one), ..self }
     }
 
-    /// Records that a task was placed on `instance`. Returns whether that bound the task's volumes to it, so that other
-    /// instances do not fit any more.
+    /// Records that a task was placed on `instance`. Returns whether the placement bound the task's volumes to that
+    /// instance, in which case further tasks fit nowhere else.
     pub fn placed_on(&mut self, instance: InstanceId) -> bool {
         self.volumes.bind(instance)
     }
@@ -222,7 +223,8 @@ fn holds(expression: Option<&Expression>, situation: &Situation<'_>) -> bool {
 // === impl Situation ===
 
 impl<'a> Situation<'a> {
-    /// Returns the instance's load as recorded in the view, counting no tasks of the same service or task group.
+    /// Returns the instance's load as recorded in the view. The count of tasks in the same service or task group is
+    /// left at zero.
     pub fn of(view: &'a State, instance: &'a ContainerInstance) -> Self {
         Self {
             view,

@@ -4,7 +4,8 @@
 //! it is replaced, and never together with its replacement. That is, it counts while its service is below the desired
 //! count and has started no replacement since the loss. A standalone task gets no replacement, so it keeps counting.
 //!
-//! When the instance reconnects, its tasks are known to run and count again, even if that exceeds the desired count.
+//! When the instance reconnects, its tasks are known to be running. They count again, even if the total then exceeds
+//! the desired count.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,8 +119,8 @@ fn unreplaced<'a>(view: &'a State, service: &Service) -> Vec<&'a Task> {
     }
 }
 
-/// Returns the tasks on lost instances that have not been replaced, at most as many as are missing from `desired`.
-/// `tasks` must include stopped tasks, which may have been replacements.
+/// Returns the tasks on lost instances that have not been replaced. The result is capped at the number of tasks by
+/// which the service falls short of `desired`. `tasks` must include stopped tasks, which may have been replacements.
 fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&'a Task> {
     let wanted = tasks.iter().copied().filter(|task| is_wanted(task));
     let (mut lost, mut there): (Vec<(Timestamp, &Task)>, usize) = (Vec::new(), 0);
@@ -133,9 +134,9 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     if vacant == 0 {
         return Vec::new();
     }
-    // A task can replace one that was lost before the task was started. The most recently lost tasks have the fewest
-    // possible replacements, so they are matched first. Among tasks lost at the same time, the running ones are matched
-    // last. A task that was lost at the moment it was started replaces no other task.
+    // A task counts as a replacement only for tasks that were lost before it started. The most recently lost tasks have
+    // the fewest possible replacements, so they are matched first. Among tasks lost at the same time, the running ones
+    // are matched last. A task that was lost at the moment it started replaces no other task.
     lost.sort_by_key(|(at, task)| (Reverse(*at), task.observed.last_status));
     let started = tasks.iter().filter(|task| lost_at(view, task) != Some(task.created_at));
     let mut starts: Vec<Timestamp> = started.map(|task| task.created_at).collect();
@@ -149,7 +150,7 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
     lost.into_iter().rev().take(vacant).map(|(_, task)| task).collect()
 }
 
-/// Returns whether a task should run and is running or pending.
+/// Returns whether a task's desired status is RUNNING and the task is running or pending.
 fn is_wanted(task: &Task) -> bool {
     task.is_running() || task.is_pending()
 }

@@ -1,11 +1,11 @@
 //! Turns the proxies' health reports into verdicts on targets, and those verdicts into the load balancer status of
 //! tasks.
 //!
-//! A new task counts as healthy once its checkers find it healthy. A task that is due to stop is released once every
-//! live proxy has removed it and has no requests in flight to it, and its DNS records have expired. Its agent is not
-//! told to stop it until then.
+//! A new task counts as healthy once the proxies that check it find it healthy. A task that is due to stop is released
+//! (cleared to stop) when two conditions hold. Every live proxy must have removed the task and have no requests in
+//! flight to it, and the task's DNS records must have expired. Until then, its agent is not told to stop it.
 //!
-//! A planning round inspects only the target groups and services that have changed. The planner's own state is only a
+//! A planner run inspects only the target groups and services that have changed. The planner's own state is only a
 //! cache: a new planner makes the same decisions.
 
 use core::net::SocketAddrV4;
@@ -50,14 +50,14 @@ pub struct Planner {
     rings: Rings,
     has_verdicts: bool,
     /// The target groups (and, in `services`, the services) to inspect again, because they had a command or a draining
-    /// task in the last round.
+    /// task in the previous planner run.
     groups: BTreeSet<String>,
     services: BTreeSet<ServiceKey>,
     /// For each draining task, a state revision at which the task had already left the routing table.
     draining: BTreeMap<TaskId, Revision>,
 }
 
-/// The context of one planning round, including how up to date the proxies' routing tables are.
+/// The context of one planner run, including how up to date the proxies' routing tables are.
 struct Round<'a> {
     planner: &'a Planner,
     view: &'a State,
@@ -131,12 +131,12 @@ impl Planner {
         all
     }
 
-    /// Returns whether a target group had a listener or running tasks in the last planning round.
+    /// Returns whether a target group had a listener or running tasks in the previous planner run.
     pub fn is_served(&self, group: &str) -> bool {
         self.members.is_used(group) || self.members.services(group).next().is_some()
     }
 
-    /// Returns the target groups and services that this planning round must inspect.
+    /// Returns the target groups and services that this planner run must inspect.
     fn due(&mut self, view: &State, level: u32) -> (BTreeSet<String>, BTreeSet<ServiceKey>) {
         let mut touched = self.members.update(view);
         touched.groups.append(&mut self.groups);
@@ -277,8 +277,9 @@ impl<'a> Round<'a> {
         (!results.contains(&None)).then_some(Standing::Healthy)
     }
 
-    /// Returns whether one target of a task is healthy, or `None` while that is undecided. Where verdicts are stored,
-    /// only a stored verdict counts, so that it reaches every routing table before the replaced task is removed.
+    /// Returns whether one target of a task is healthy, or `None` while that is undecided. If the installation stores
+    /// health verdicts, only a stored verdict counts. That way the verdict reaches every routing table before the
+    /// replaced task is removed.
     fn is_healthy(&self, (arn, address): &Place, task: &Task) -> Option<bool> {
         let (planner, view) = (self.planner, self.view);
         let is_healthy = if planner.has_verdicts {
@@ -295,9 +296,9 @@ impl<'a> Round<'a> {
         (!is_healthy || self.whole.iter().all(has_checked)).then_some(is_healthy)
     }
 
-    /// Reduces `places` to the ports that decide the health of a Compose task. Compose files often publish ports on
-    /// which nothing listens, so once one port is healthy, the other TCP ports are ignored. UDP ports have no health
-    /// check.
+    /// Reduces `places`, the targets of a Compose task, to those whose ports decide the task's health. Compose files
+    /// often publish ports on which nothing listens, so once one port is healthy, the other TCP ports are ignored. UDP
+    /// ports have no health check.
     fn keep_decisive(&self, places: &mut Vec<Place>, task: &Task) {
         let view = self.view;
         let protocol = |place: &Place| {

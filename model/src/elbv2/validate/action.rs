@@ -91,8 +91,8 @@ fn may_forward(listener: &str, group: &str) -> bool {
     allowed.contains(&group)
 }
 
-/// Validates a forward action. The result names a single target group in both `TargetGroupArn` and `ForwardConfig`, and
-/// several only in `ForwardConfig`.
+/// Validates a forward action. If the action has a single target group, the result names it in both `TargetGroupArn`
+/// and `ForwardConfig`. Several target groups are named only in `ForwardConfig`.
 fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Action, ApiError> {
     let mut groups: Vec<(&str, i32)> = Vec::new();
     for tuple in action.forward_config.iter().flat_map(|config| &config.target_groups) {

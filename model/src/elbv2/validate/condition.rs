@@ -26,8 +26,8 @@ struct Named {
     expressions: Vec<String>,
 }
 
-/// Validates the conditions of a rule. Each returned condition has the configuration for its field set, such as
-/// `HostHeaderConfig`, because clients read it.
+/// Validates the conditions of a rule. Each returned condition includes its field-specific configuration, such as
+/// `HostHeaderConfig`, because clients read that configuration.
 pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition>, ApiError> {
     if given.is_empty() {
         return Err(ApiError::invalid("A condition must be specified"));

@@ -15,9 +15,9 @@ use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
 
-/// On a single machine, a load balancer younger than this may still be moved to a loopback virtual IP when its port is
-/// taken. Terraform creates the listeners of all load balancers in parallel, so any of them can be the one that finds
-/// its port taken.
+/// How long after its creation a load balancer may still be moved to a loopback virtual IP if its port is taken. This
+/// applies on a single machine. Terraform creates the listeners of all load balancers in parallel, so any of them may
+/// find its port taken.
 const MOVABLE: Duration = Duration::from_secs(120);
 
 /// Identifies a listener: the name of its load balancer, and the listener's id.
@@ -197,7 +197,7 @@ pub(super) fn port(given: Option<i32>) -> Result<u16, ApiError> {
 }
 
 /// Checks that a load balancer can listen on `port`, and returns the virtual IP that it will then have, if any. Load
-/// balancers without a virtual IP share the addresses of the proxy hosts, where only one of them can use a port. On a
+/// balancers without a virtual IP share the addresses of the proxy hosts, so no two of them can use the same port. On a
 /// single machine, a new load balancer whose port is taken gets a loopback address instead.
 pub(super) fn free(
     port: u16,
@@ -292,8 +292,8 @@ fn check_mutual_authentication(given: Option<&pb::MutualAuthentication>) -> Resu
 }
 
 pub(super) fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
-    // Report a certificate that is not issued yet as not found, because clients that have just requested it retry on
-    // that error.
+    // If the certificate is not issued yet, report it as not found. Clients that have just requested a certificate
+    // retry on that error.
     let text = match view.certificate(arn) {
         Some(known) if known.is_issued() => return Ok(()),
         Some(_) => format!("Certificate '{arn}' not found: it has not been issued yet"),

@@ -48,8 +48,8 @@ pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<
     Ok(((), put_group(next)))
 }
 
-/// Validates DeregisterTargets. An unknown target is ignored. A service's task is rejected, because it is deregistered
-/// only when it stops.
+/// Validates DeregisterTargets. An unknown target is ignored. A request to deregister a service's task is rejected,
+/// because such a task leaves the group only when it stops.
 pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accepted<()> {
     let group = target_group::find(request.target_group_arn(), view)?;
     let mut targets = group.targets.clone();
@@ -141,7 +141,8 @@ fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
     all
 }
 
-/// The services whose tasks may be in `group`. Skipping the others keeps the cost of a call independent of the number of tasks.
+/// Returns the services whose tasks may be in `group`. Skipping the other services keeps the cost of a call independent
+/// of the total number of tasks.
 pub(crate) fn candidate_services<'a>(
     group: &TargetGroup,
     view: &'a State,
@@ -265,8 +266,8 @@ impl Health {
     }
 }
 
-/// Determines a target's health from its stored verdict. Without a verdict it uses the proxies' reports, and without
-/// reports the status recorded on the task.
+/// Determines a target's health from its stored verdict. If there is no verdict, uses the proxies' reports. If there
+/// are no reports either, uses the status recorded on the task.
 fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
     if one.is_leaving {
         let reason = "Target.DeregistrationInProgress";

@@ -1,8 +1,8 @@
-//! Keeps traffic flowing after an older backup is restored (the *handover*).
+//! Keeps traffic flowing in the period after an older backup is restored (the *handover*).
 //!
 //! The backup lists tasks that have stopped since, and lacks the tasks that are serving now. Until a service has its
-//! healthy tasks again, proxies keep their current targets, and the tasks that the restored state does not know keep
-//! running. This applies only to services that may run two versions at the same time.
+//! healthy tasks again, proxies keep their current targets, and tasks that are missing from the restored state keep
+//! running. This applies only to services that may run two revisions at the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::state::State;
 /// The minimum duration of the handover after a restore. Until then, the task statuses from the backup cannot be
 /// trusted: agents reconnect within 5 s or are declared lost after 10 s.
 const SHORTEST: Duration = Duration::from_secs(15);
-/// The maximum duration of the handover after a restore. After it, tasks that the restored state does not know are
-/// stopped even if their replacements are not healthy.
+/// The maximum duration of the handover after a restore. When it ends, tasks that are missing from the restored state
+/// are stopped, even if their replacements are not healthy.
 const LONGEST: Duration = Duration::from_secs(120);
 
 /// Returns whether a backup was restored recently enough that a handover may still be in progress.

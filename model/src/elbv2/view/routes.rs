@@ -1,7 +1,7 @@
-//! The routing table of a region, updated incrementally from view to view.
+//! The routing table of a region, updated incrementally from one view of the state to the next.
 //!
-//! Each listener, target group and certificate is an entry, which is rendered and encoded once for all proxies. An entry that has not
-//! changed keeps its pointer, so that two versions of the table are compared quickly ([`update`]).
+//! Each listener, target group and certificate is an entry, which is rendered and encoded once for all proxies. An
+//! entry that has not changed keeps its pointer, so that two versions of the table are compared quickly ([`update`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub mod update;
 pub struct Routes {
     table: Table,
     members: Members,
-    /// The keys of the table entries that were rendered from each owner.
+    /// For each resource (`Owner`), the keys of the table entries that were rendered from it.
     owned: BTreeMap<Owner, Vec<u64>>,
     /// The names of the load balancers whose allowed sources include the addresses of tasks or hosts.
     dynamic: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub struct Routes {
     everybody: Option<Arc<Clients>>,
 }
 
-/// The changes of one routing table update, other than those to the table's entries.
+/// What changed in one routing table update, apart from the table's entries.
 #[derive(Debug, Default)]
 pub struct Changed {
     hosts: BTreeSet<String>,
@@ -84,8 +84,8 @@ impl Routes {
             || !old.vpcs.resources.ptr_eq(&view.vpcs.resources);
         let has_certificates = !old.certificates.ptr_eq(&view.certificates) || !touched.balancers.is_empty();
         let has_addresses = touched.has_addresses || has_rules;
-        // The addresses that a CIDR block in a VPC stands for depend on the hosts' networks, so an instance change can
-        // affect every listener.
+        // In a VPC, the addresses that a CIDR block stands for depend on the hosts' networks. So a change to a
+        // container instance can affect every listener.
         let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
         self.widen(&old, view, has_everything, &mut touched);
         self.hand_over(view, now, &mut touched);
@@ -237,8 +237,8 @@ impl Routes {
             }
             group.targets.push(address.to_string());
         }
-        // All proxies get the target group if it uses TLS, because the proxy at the far end of the tunnel needs it too,
-        // or if they must keep its targets after a restore.
+        // All proxies get the target group in two cases. If it uses TLS, the proxy at the far end of the tunnel needs
+        // it too. After a restore, proxies may have to keep its current targets.
         let is_for_all = group.is_secure || self.handovers.contains_key(&group.arn);
         let (policy, needs_keys) = ((!is_for_all).then(|| Arc::clone(policy)), group.is_secure);
         Entry { policy, needs_keys, ..self.group_entry(group) }
@@ -256,8 +256,8 @@ impl Routes {
     }
 
     fn replace(&mut self, owner: Owner, entries: Vec<Entry>) {
-        // A listener's key includes its owner, so a port that moves to another owner gets a new key, and the order of
-        // rendering does not matter.
+        // A listener's key includes the resource that it is rendered from. A port that moves to another resource
+        // therefore gets a new key, and the order of rendering does not matter.
         let name = if entries.is_empty() { String::new() } else { format!("{owner:?}") };
         let keys: Vec<u64> = entries.into_iter().map(|entry| self.table.put(&name, entry)).collect();
         for gone in self.owned.remove(&owner).into_iter().flatten().filter(|key| !keys.contains(key)) {
@@ -279,7 +279,8 @@ fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
 // === impl Changed ===
 
 impl Changed {
-    /// Returns whether [`Routes::host`] may return something other than `known` for this host name after the update.
+    /// Returns whether the update may have changed the result of [`Routes::host`] for this host name. `known` is the
+    /// result from before the update.
     pub fn affects(&self, name: &str, known: &Host) -> bool {
         self.has_all_hosts || self.hosts.contains(name) || (self.has_addresses && !known.is_known)
     }

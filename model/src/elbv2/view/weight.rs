@@ -94,8 +94,8 @@ fn weight_of(actions: &[pb::Action], group: &str) -> u32 {
     shares(actions).filter(|(named, _)| *named == group).map(|(_, weight)| weight).sum()
 }
 
-/// Returns a rule's new target group weights, such that `share` thousandths of its traffic to `groups` go to the second
-/// group. Other target groups keep their proportion. Returns `None` if the rule sends nothing to `groups`.
+/// Returns new weights for a rule's target groups. Of the rule's traffic to `groups`, `share` thousandths go to the
+/// second group. Other target groups keep their proportion. Returns `None` if the rule sends nothing to `groups`.
 fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<pb::TargetGroupTuple>> {
     let total = weight_of(actions, groups[0]) + weight_of(actions, groups[1]);
     if total == 0 {
@@ -116,8 +116,9 @@ fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<
     Some(groups.into_iter().zip(own).chain(others).map(tuple).collect())
 }
 
-/// Converts a share in thousandths to the weights of two target groups. Whole percentages add up to 100, as clients
-/// expect, and other shares to 1000. Source: ELB API, `TargetGroupTuple.Weight`, whose maximum is 999.
+/// Converts a share in thousandths to the weights of two target groups. For a whole percentage the weights add up to
+/// 100, as clients expect. Otherwise they add up to 1000. Source: ELB API, `TargetGroupTuple.Weight`, whose maximum
+/// is 999.
 fn weights(share: u32) -> [u32; 2] {
     if share.is_multiple_of(10) { [100 - share / 10, share / 10] } else { [ALL - share, share] }
 }

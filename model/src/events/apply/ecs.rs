@@ -16,7 +16,7 @@ use crate::ecs::task::{ContainerStatus, Task};
 use crate::events::inbox::{Fact, Kind};
 use crate::state::State;
 
-/// A copy of the ECS tables from before a command, limited to those whose events a rule could match.
+/// A copy of the ECS tables from before a command. A table is copied only if a rule could match its events.
 pub(crate) struct Before {
     tasks: Option<OrdMap<TaskId, Arc<Task>>>,
     instances: Option<OrdMap<InstanceId, Arc<ContainerInstance>>>,

@@ -42,7 +42,7 @@ impl<'a> Fields<'a> {
         fields
     }
 
-    /// Adds a field, ignoring values that are nested deeper than a pattern can be.
+    /// Adds a field. Values that are nested deeper than the maximum depth of a pattern are ignored.
     fn add(&mut self, key: &'a str, value: &'a Value, depth: usize) {
         if depth > PATTERN_DEPTH {
             return;

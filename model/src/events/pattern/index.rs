@@ -1,8 +1,8 @@
 //! Finds the patterns that match an event without evaluating all of them.
 //!
-//! Each pattern is indexed by one field for which it requires specific strings or prefixes, choosing the field whose
-//! values the fewest other patterns share. Only the patterns whose indexed value occurs in the event, and those without
-//! such a field, are evaluated.
+//! Each pattern is indexed by one field for which it requires specific strings or prefixes. The field chosen is the one
+//! whose values are shared with the fewest other patterns. A pattern is evaluated only if its indexed value occurs in
+//! the event, or if it has no field to index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +35,8 @@ struct Branch {
     prefixes: BTreeMap<usize, BTreeMap<String, Vec<usize>>>,
 }
 
-/// A field path, and the strings of which a matching event must have one at that path. `true` marks a string as a
-/// prefix.
+/// A field path and a list of strings. A matching event must have one of the strings at that path. `true` marks a
+/// string as a prefix.
 type Requirement<'a> = (Vec<&'a str>, Vec<(&'a str, bool)>);
 
 // === impl Index ===

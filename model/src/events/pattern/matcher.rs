@@ -5,7 +5,7 @@ use std::ops::{Bound, RangeBounds as _};
 
 use serde_json::Value;
 
-/// The number of bytes of a string whose scan counts as one step of the match budget.
+/// Scanning this many bytes of a string counts as one step towards the step limit of a match.
 const BYTES_PER_STEP: usize = 64;
 
 #[derive(Clone, Debug)]

@@ -23,9 +23,9 @@ const AUTHORIZED: &str = "AUTHORIZED";
 const RESERVED_HEADERS: [&str; 8] =
     ["connection", "content-length", "expect", "host", "te", "trailer", "transfer-encoding", "upgrade"];
 
-/// Encrypts and decrypts secrets with the controller's sealing key.
+/// Encrypts and decrypts secrets with the controller's encryption key.
 pub trait Sealer {
-    /// Encrypts `value`, binding it to `subject`.
+    /// Encrypts `value`, with `subject` as the associated data.
     fn seal(&self, subject: &str, value: &str) -> Vec<u8>;
     /// Decrypts a value that was encrypted for `subject`.
     fn unseal(&self, subject: &str, sealed: &[u8]) -> Result<String, ApiError>;

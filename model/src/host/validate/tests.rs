@@ -1,4 +1,4 @@
-//! Tests of join tokens, instance ownership, key renewal and re-sealing, from request to state.
+//! Tests of join tokens, instance ownership, key renewal and re-encryption, from request to state.
 
 use super::*;
 use crate::host::limits::PREVIOUS_KEY_GRACE;

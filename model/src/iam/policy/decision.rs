@@ -11,7 +11,7 @@ pub enum Decision<'a> {
     Allowed(Match<'a>),
     /// This statement denies the request.
     ExplicitDeny(Match<'a>),
-    /// No policy in this layer allows the request.
+    /// No policy of this type allows the request.
     ImplicitDeny(Layer),
     /// A stored policy does not parse. It might contain a `Deny`, so it denies everything.
     Invalid {

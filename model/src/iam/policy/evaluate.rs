@@ -49,7 +49,8 @@ pub struct Policies<'a> {
     pub trust: Option<Attached<'a>>,
 }
 
-/// The statement in a policy layer that allows the request and names the caller most specifically, if any.
+/// The `Allow` statement, if any, that applies to the request among the policies of one type. Of several, it is the one
+/// that names the caller most specifically.
 type Allow<'a> = Option<(Naming, Match<'a>)>;
 
 /// Decides whether the policies allow a request.
@@ -62,7 +63,8 @@ pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<
 // === impl Policies ===
 
 impl<'a> Policies<'a> {
-    /// Returns the condition keys that are missing from the request but used by statements that cover its action.
+    /// Returns the condition keys that the request lacks, out of those used by the statements that cover the request's
+    /// action.
     pub fn missing_keys(&self, request: &Request<'_>) -> BTreeSet<&'a str> {
         let query = self.query(request);
         let all = self.identity.iter().chain(&self.boundary).chain(&self.resource);
@@ -111,12 +113,13 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
     Ok(granted)
 }
 
-/// Checks every statement in a layer, and returns the best `Allow`. Fails at the first statement that denies the
-/// request.
+/// Checks every statement in the policies of one type (`layer`), and returns the `Allow` that names the caller most
+/// specifically. Fails at the first statement that denies the request.
 fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
     let kind = match layer {
         Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
-        // `Repository` is less strict than `Resource`. Each policy was validated as its own kind when it was stored.
+        // The policy kind `Repository` is less strict than `Resource`. Each policy was already validated as its own
+        // kind when it was stored.
         Layer::Resource => Kind::Repository,
         Layer::Trust => Kind::Trust,
     };

@@ -40,7 +40,7 @@ enum Token {
 #[derive(Clone, Debug)]
 struct Variable {
     name: String,
-    /// The name in lower case.
+    /// The variable's name in lower case.
     key: String,
     default: Option<String>,
 }

@@ -31,8 +31,8 @@ pub struct Wanted {
     pub sealed_secret: Vec<u8>,
 }
 
-/// Validates Berth's own `CreateAccessKey` request. Unless the key is an administrator of all clusters, an IAM user is
-/// created for it. `region` is the request's region.
+/// Validates Berth's own `CreateAccessKey` request. An IAM user is created for the key, unless the key is for an
+/// administrator of all clusters. `region` is the request's region.
 pub fn create(
     request: &admin::CreateAccessKeyRequest,
     wanted: &Wanted,
@@ -179,8 +179,8 @@ fn known<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
-/// Checks that a key may be disabled or deleted. Agents and controllers need their keys, and one administrator key
-/// without a policy or an expiry time must remain.
+/// Checks that a key may be disabled or deleted. Agents and controllers need their keys. At least one administrator key
+/// must also remain that has no policy and no expiry time.
 fn check_dispensable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
     if key.is_limited() {
         return Ok(());

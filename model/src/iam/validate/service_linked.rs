@@ -1,4 +1,5 @@
-//! Service-linked roles. Berth's services do not need them, so they exist only for the stacks that create them, and allow nothing.
+//! Service-linked roles. Berth's services do not need them. They allow nothing, and exist only so that stacks can
+//! create them.
 
 use berth_proto::iam::v1 as pb;
 use serde_json::json;

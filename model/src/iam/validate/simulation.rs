@@ -16,7 +16,8 @@ use crate::iam::policy::{
 use crate::state::Installation;
 use crate::validate::{Admission, unsupported};
 
-/// The name of the simulated session of a role, and of the simulated user of a group or of custom policies.
+/// The name of the caller that a simulation makes up: a session when it simulates a role, and a user when it simulates
+/// a group or custom policies.
 const SIMULATED: &str = "simulation";
 
 /// The user, group or role whose policies are simulated.
@@ -24,7 +25,8 @@ struct Source<'a> {
     arn: String,
     role_arn: Option<String>,
     policies: Policies<'a>,
-    /// The number of entries at the start of the identity-based policies that are the source's own inline policies.
+    /// The number of inline policies of the simulated user, group or role. They come first in the list of
+    /// identity-based policies.
     own_inline: usize,
     context: Context,
 }

@@ -100,8 +100,8 @@ pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
     })
 }
 
-/// Checks that a user name is valid and free. An access key without a user gets a user ARN with the key's id as the
-/// name, so no user may take that name.
+/// Checks that a user name is valid and unused. An access key without a user gets a user ARN that has the key's id as
+/// its name, so no user may be named after such a key's id.
 fn check_name(name: &str, old: &str, view: &Installation) -> Result<(), ApiError> {
     checked_name("userName", name, NAME_LENGTH)?;
     let users = view.users().map(|user| &user.header.name).filter(|other| *other != old);

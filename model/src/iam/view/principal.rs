@@ -8,8 +8,8 @@ use crate::iam::entity::User;
 use crate::iam::policy::{Attached, Context, Document, Policies};
 use crate::state::Installation;
 
-/// A policy that denies everything. It is used in place of a permissions boundary that was deleted concurrently with
-/// being set.
+/// A policy that denies everything. It stands in for a permissions boundary whose policy is missing, which happens if
+/// one request deletes the policy while another sets it as a boundary.
 static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
     Document::stored(
         r#"{"Statement":{"Sid":"BoundaryIsMissing","Effect":"Deny","Action":"*","Resource":"*"}}"#,

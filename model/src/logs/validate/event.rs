@@ -289,8 +289,8 @@ impl Read {
                 (edge, edge)
             }
             None => {
-                // `from` advances with the retention cutoff, but the token of a reader at the end of the stream must
-                // not change.
+                // `from` advances as old events expire. A reader at the end of the stream must still get the same token
+                // back.
                 let edge = self.reached.unwrap_or(from);
                 (edge, edge)
             }

@@ -99,8 +99,8 @@ fn destination(spec: &pb::Target) -> Result<Destination, ApiError> {
     }
 }
 
-/// Checks that a target's input is a JSON object. The attempt number is the only context attribute that may appear
-/// outside a string, so it is substituted first.
+/// Checks that a target's input is a JSON object. The placeholder for the attempt number is substituted first, because
+/// it is the only context attribute that may appear outside a string.
 fn require_object(input: &str) -> Result<(), ApiError> {
     let parsed = serde_json::from_str::<Value>(&input.replace("<aws.scheduler.attempt-number>", "1"));
     if input.is_empty() || parsed.is_ok_and(|value| value.is_object()) {

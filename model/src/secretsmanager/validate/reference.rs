@@ -133,9 +133,9 @@ fn find<'a>(
     validate::value(&request, view)
 }
 
-/// Returns the ARN of a secret whose name matches `arn` without its suffix, as a hint for an error message. A task
-/// definition written for AWS has the suffix that AWS generated. The secret is not used automatically, because the last
-/// letters could instead be part of another secret's name.
+/// Returns the ARN of a secret whose name matches `arn` without its suffix, as a hint for an error message. An ARN in a
+/// task definition written for AWS ends in the random suffix that AWS generated. The matching secret is not used
+/// automatically, because the apparent suffix could be part of another secret's name.
 fn namesake(arn: &str, view: &State) -> Option<String> {
     let (bare, suffix) = arn.rsplit_once('-').filter(|_| arn.starts_with("arn:"))?;
     let found = validate::find(bare, view).ok().filter(|_| suffix.len() == SUFFIX_LENGTH)?;

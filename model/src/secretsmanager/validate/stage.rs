@@ -1,5 +1,5 @@
-//! `UpdateSecretVersionStage`, which moves a staging label between versions. It is the last step of a rotation, and
-//! also rolls one back.
+//! `UpdateSecretVersionStage`, which moves a staging label between versions of a secret. The call is the last step of a
+//! secret rotation, and is also used to roll a rotation back.
 
 use berth_proto::secretsmanager::v1 as pb;
 
@@ -57,8 +57,8 @@ pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> De
     Ok((name, Some(Command::MoveSecretStage(Box::new(change)))))
 }
 
-/// Checks that `RemoveFromVersionId` names the version that has the label, so that one of two concurrent rotations
-/// fails.
+/// Checks that `RemoveFromVersionId` names the secret version that currently has the staging label. If two rotations
+/// run concurrently, this check fails one of them.
 fn check_holder(stage: &str, holder: Option<&str>, from: Option<&str>) -> Result<(), ApiError> {
     let text = match (holder, from) {
         (holder, from) if holder == from => return Ok(()),

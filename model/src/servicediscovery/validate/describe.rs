@@ -53,8 +53,8 @@ pub fn describe(
     Ok(pb::DescribeNamesResponse { names })
 }
 
-/// Returns the ECS services behind each load balancer DNS name. The host name of a gateway route maps only to that
-/// route's service.
+/// Returns the ECS services behind each load balancer DNS name. For the host name of a gateway route, only that route's
+/// service is listed.
 fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
     let routes = view.gateways().routes().map(|(key, route)| (canonical(&route.host), key.to_string()));
     let routes: BTreeMap<String, String> = routes.collect();

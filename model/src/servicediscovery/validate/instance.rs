@@ -157,7 +157,7 @@ pub fn discover(
     };
     let mut found: Vec<_> =
         found.filter(|(attributes, _)| has(attributes, &request.query_parameters)).collect();
-    // `OptionalParameters` filter the result only if at least one instance matches them.
+    // `OptionalParameters` filter the result only if at least one instance matches those parameters.
     if found.iter().any(|(attributes, _)| has(attributes, &request.optional_parameters)) {
         found.retain(|(attributes, _)| has(attributes, &request.optional_parameters));
     }

@@ -1,8 +1,8 @@
 //! Determines which tasks on a host may connect to a Service Connect port.
 //!
 //! A proxy's Service Connect listeners are reachable only from the tasks on its own host. So the security groups are
-//! reduced to a [`Policy`] for each port and to the [`Clients`] of each host, and starting a task changes the listeners
-//! of only one proxy.
+//! reduced to two parts: a [`Policy`] for each port, and the [`Clients`] of each host. Starting a task then changes the
+//! listeners of only one proxy.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use crate::ecs::task::Task;
 use crate::elbv2::view::table::Reach;
 use crate::state::State;
 
-/// Builds the proxy listeners and access policies of the Service Connect ports in one view.
+/// Builds the proxy listeners and access policies of the Service Connect ports, from one view of the state.
 pub(crate) struct Ports<'a> {
     view: &'a State,
     /// A copy of the view without tasks, so that security group rules expand only to their literal CIDR blocks.
@@ -29,7 +29,7 @@ pub(crate) struct Ports<'a> {
     strict: Vec<&'a SecurityGroup>,
 }
 
-/// The security group rules of one Service Connect port that select tasks.
+/// The rules from a Service Connect port's security groups that determine which tasks may connect.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Policy {
     /// Whether the port admits only the tasks that `groups` and `blocks` select.
@@ -53,8 +53,8 @@ pub(crate) struct Clients {
     restricted: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
-/// A category of client tasks. Unless a policy and a host's tasks have a category in common, the policy treats the host
-/// as if it had no tasks.
+/// A category of client tasks. If no task on a host is in a category that an access policy mentions, the policy treats
+/// the host as having no tasks.
 #[derive(Hash, PartialEq, Eq)]
 pub(crate) enum Caller<'a> {
     InGroup(&'a str),
@@ -111,8 +111,8 @@ impl Policy {
         !self.is_closed || self.admitted(clients).next().is_some()
     }
 
-    /// Returns the allowed and blocked task addresses that a host adds to the port's shared listener, or `None` if
-    /// there are none.
+    /// Returns the allowed and blocked task addresses for one host, or `None` if there are none. They are added to the
+    /// port's listener, which is otherwise the same on all hosts.
     pub(crate) fn additions(&self, clients: &Clients) -> Option<wire::Listener> {
         let admitted: BTreeSet<&Ipv4Addr> = self.admitted(clients).collect();
         let may = |groups: &[String]| groups.iter().any(|group| self.egress.contains(group));
@@ -124,7 +124,7 @@ impl Policy {
         has_any.then(|| wire::Listener { sources, barred, ..wire::Listener::default() })
     }
 
-    /// Whether this policy may give different results for two versions of a host's clients.
+    /// Whether this access policy may give a different result for the client tasks in `one` than for those in `other`.
     pub(crate) fn distinguishes(&self, one: &Clients, other: &Clients) -> bool {
         one.restricted != other.restricted || !self.admitted(one).eq(self.admitted(other))
     }

@@ -96,8 +96,8 @@ pub(super) fn qualified_names(view: &State, service: &Service, name: &Name) -> V
     service.aliases().iter().flat_map(|aliases| &aliases.names).map(qualified).collect()
 }
 
-/// Returns the port that must accept connections before a task with aliases counts as RUNNING: its only port, provided
-/// that it has no health check and no load balancer.
+/// Returns the port that must accept connections before a task with network aliases counts as RUNNING. There is such a
+/// port only if the task has exactly one port, no health check and no load balancer.
 pub(super) fn awaited_port(view: &State, task: &Task) -> Option<u32> {
     let service = view.service(&task.service()?)?;
     let definition = view.task_definition(&task.definition)?;
@@ -157,15 +157,15 @@ fn address(task: &Task) -> Option<String> {
     task.observed.address.map(|address| address.to_string())
 }
 
-/// Returns the tasks that receive new connections: those in the best readiness state. As in Docker, a task that is
-/// still starting is reachable if there is no other.
+/// Returns the service's tasks that receive new connections: those that rank highest in readiness. As in Docker, a task
+/// that is still starting is reachable if there is no other task.
 fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
     let rank = |task: &Task| {
         let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
         let is_ready = task.observed.last_status == TaskStatus::Running
             && (!is_checked || task.observed.health == Health::Healthy)
             && task.standing == Some(Standing::Healthy);
-        // Aliases switch to a new revision only after all other traffic has shifted to it.
+        // Network aliases switch to a new service revision only after all other traffic has shifted to that revision.
         let is_live =
             service.division().is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
         (view.is_reachable(task), is_ready, task.desired == DesiredStatus::Running, is_live)

@@ -1,8 +1,8 @@
 //! Service Connect: service ports that other tasks reach by name, through the proxy on their own host.
 //!
-//! Each port has a virtual IP that is the same on every host. Its DNS name resolves to that address, and the local
-//! proxy accepts the connections. So a client is unaffected by the hosts and ports of the service's tasks, and by the
-//! recent loss of a task.
+//! Each port has a virtual IP that is the same on every host. The port's DNS name resolves to that address, and the
+//! local proxy accepts the connections. So a client does not need to know the hosts and ports of the service's tasks,
+//! and is not affected if a task was just lost.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -27,8 +27,8 @@ use crate::state::State;
 /// unused.
 pub const RANGE: Block = Block::around(Ipv4Addr::new(169, 254, 176, 0), 20);
 
-/// The address at which tasks reach the listeners that their host's proxy serves on all its addresses. It is the first
-/// address of `RANGE`, so it is never assigned to a Service Connect port.
+/// The address at which tasks reach their host's proxy, for listeners that are not bound to a specific address. It is
+/// the first address of `RANGE`, so it is never assigned to a Service Connect port.
 pub const PROXY: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 0);
 
 /// The port on which a proxy accepts mTLS tunnels from other proxies to the tasks on its host.
@@ -78,8 +78,8 @@ fn group(service: &ServiceKey, discovery_name: &str) -> String {
     format!("connect/{}/{}/{discovery_name}", service.cluster, service.name)
 }
 
-/// Returns the name of the target group for a new revision that does not have all traffic yet. It cannot collide,
-/// because discovery names cannot contain `@`.
+/// Returns the name of the target group for a new service revision that does not have all traffic yet. The name cannot
+/// collide with that of another port's target group, because discovery names cannot contain `@`.
 fn next_group(group: &str) -> String {
     format!("{group}@next")
 }
@@ -358,7 +358,7 @@ impl State {
 }
 
 /// Returns the id of the implicit security group that admits the proxies of other hosts to a task's port. A task with
-/// restrictive security groups needs it; the proxies then enforce those groups' rules themselves.
+/// restrictive security groups needs this extra group. The proxies then enforce the rules of the task's own groups.
 pub fn security_group(port: u16) -> String {
     format!("{PORT_GROUP}{port}")
 }
@@ -397,7 +397,7 @@ pub fn ports(view: &State, task: &Task) -> BTreeSet<u16> {
     all.filter_map(|port| u16::try_from(port).ok()).collect()
 }
 
-/// Whether a target belongs to a Service Connect target group instead of a load balancer's.
+/// Whether a target belongs to a Service Connect target group, not to a load balancer's target group.
 #[cfg(test)]
 pub(crate) fn is_of_names((group, _): &Place) -> bool {
     group.starts_with("connect/")

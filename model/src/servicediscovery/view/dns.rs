@@ -1,4 +1,4 @@
-//! Computes all DNS names that the tasks in a region can resolve, from scratch from the state.
+//! Computes, from scratch, all DNS names that the tasks in a region can resolve.
 //!
 //! Agents get the same data from [`super::follower`], which computes only what changed and is tested against this
 //! module.
@@ -140,8 +140,8 @@ pub(super) fn remembered(kind: &str) -> BTreeMap<String, u32> {
 }
 
 /// Returns the DNS entries of Service Connect ports, by client alias. An alias that refers to different ports in
-/// different namespaces is published only with its namespace suffix. Tasks still resolve it, because their namespace is
-/// their search domain.
+/// different namespaces is published only with its namespace suffix. Tasks can still resolve the short alias, because a
+/// task's namespace is its DNS search domain.
 fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
     let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
     for endpoint in connect::endpoints(view) {
@@ -159,8 +159,8 @@ fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<S
     all
 }
 
-/// Returns a Service Connect port's two DNS names, the client alias as given and with its namespace suffix, and the
-/// port that clients connect to.
+/// Returns a Service Connect port's two DNS names and the port number that clients connect to. The names are the client
+/// alias as given, and the alias with its namespace suffix.
 pub fn names_of(view: &State, endpoint: &connect::Endpoint<'_>) -> Option<([String; 2], u16)> {
     let (alias, port) = endpoint.alias(view)?;
     let namespace = view.discovery().namespace(&endpoint.name.namespace)?;

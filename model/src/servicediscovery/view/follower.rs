@@ -1,7 +1,7 @@
 //! Updates a region's [`Table`] of DNS names incrementally, at a cost proportional to the change in the state.
 //!
-//! Comparing two states marks the affected Cloud Map services, and only those are recomputed. Each Cloud Map service
-//! claims DNS names, and the highest-ranked claim on a name becomes that name's entry.
+//! Two states are compared to find the affected Cloud Map services, and only those are recomputed. Several Cloud Map
+//! services may provide an entry for the same DNS name (a *claim*). The claim with the highest priority is used.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,11 +65,12 @@ struct Claim {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rank {
-    /// An alias qualified with its namespace, `ALIAS.NAMESPACE`. Has the lowest priority.
+    /// A network alias qualified with its namespace, `ALIAS.NAMESPACE`. Has the lowest priority if several entries have
+    /// the same DNS name.
     Alias,
     Registered,
-    /// A Service Connect name, which has the highest priority. A short name (without the namespace) is dropped if
-    /// several endpoints claim it.
+    /// A Service Connect name, which has the highest priority if several entries have the same DNS name. A short name
+    /// (without the namespace) is dropped if several endpoints use it.
     Connected {
         endpoint: Option<Ipv4Addr>,
         is_plain: bool,
@@ -79,7 +80,7 @@ enum Rank {
 // === impl Follower ===
 
 impl Follower {
-    /// Creates a follower for an empty region. Load balancers get DNS names under `domain`.
+    /// Creates a [`Follower`] with an empty DNS name table. Load balancers get DNS names under `domain`.
     pub fn new(domain: &str) -> Self {
         let mut follower = Self {
             domain: domain.to_owned(),
@@ -230,8 +231,8 @@ impl Follower {
         source
     }
 
-    /// Returns the entry of the highest-ranked claim on a DNS name. Among claims of equal rank, the Cloud Map service
-    /// whose id sorts last wins.
+    /// Returns the highest-priority entry that any Cloud Map service provides for a DNS name. If priorities are equal,
+    /// the Cloud Map service whose id sorts last wins.
     fn strongest(&self, name: &str) -> Option<&Entry> {
         let sources = self.claimants.get(name)?.iter().filter_map(|id| self.sources.get(id));
         let (mut alias, mut registered, mut connected, mut is_shared) = (None, None, None, false);
@@ -303,5 +304,5 @@ fn unlink<K: Ord, V: Ord>(links: &mut Links<K, V>, key: &K, value: &V) {
     }
 }
 
-/// The id of an address set.
+/// The id of an address set: the IP addresses of a group of tasks, such as the members of a security group.
 type SetId = Arc<str>;

@@ -107,8 +107,8 @@ fn is_there(view: &State, task: &Task) -> bool {
     task.is_running() && view.is_reachable(task)
 }
 
-/// Returns when an instance last joined or left the Cloud Map service, as far as the state still records it. Health
-/// changes do not affect this time.
+/// Returns when an instance last joined or left the Cloud Map service, judging by the records that are still in the
+/// state. Health changes do not affect this time.
 pub fn changed_at(view: &State, name: &Name) -> Timestamp {
     let arn = name.arn(view.scope());
     let services = view.services().filter(|service| service.is_registered());
@@ -283,7 +283,7 @@ impl State {
     /// Returns the IP address of the host that runs a task.
     pub(crate) fn host_of(&self, task: &Task) -> Option<Ipv4Addr> {
         let host = self.instance(task.instance)?;
-        // Agents of earlier versions reported their address only as part of their task network settings.
+        // Agents from earlier Berth versions reported their address only as part of their task network settings.
         host.address.or_else(|| host.network.map(|place| place.address))
     }
 }

@@ -1,8 +1,9 @@
-//! The DNS names of a region as agents receive them, and the updates between two versions of them.
+//! The DNS names of a region as agents receive them, and the updates between two versions of that table.
 //!
-//! Each entry is encoded once, as a `Names` message that has nothing else. Concatenated protobuf messages decode as their union,
-//! so an update for an agent is a copy of bytes. The entries are divided into 256 parts with a digest each. The digests depend
-//! only on the content, so an agent that reconnects to any controller receives only the parts that differ.
+//! Each entry is encoded once, as a `Names` message that contains only that entry. Concatenated protobuf messages
+//! decode as their union, so building an update for an agent only copies bytes. The entries are divided into 256 parts
+//! with a digest each. The digests depend only on the content, so an agent that reconnects to any controller receives
+//! only the parts that differ.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +28,12 @@ pub(super) const SET_PREFIX: u8 = 24;
 pub struct Table {
     /// The DNS zones, which are included in every update.
     pub(super) zones: Arc<[wire::NameZone]>,
-    /// The encoded entries, keyed by part (a one-byte hash of the key), kind and key, so that each part is a contiguous
-    /// range.
+    /// The encoded entries. The map key is the entry's part (a one-byte hash of the entry's key), its kind and its key,
+    /// so that each part is a contiguous range.
     entries: OrdMap<(u8, Kind, Arc<str>), Entry>,
     digests: OrdMap<u8, u64>,
-    /// The addresses in each address set, with the number of tasks that have each address. Only sets that a relay
-    /// refers to also appear in `entries`.
+    /// The addresses in each address set, with the number of tasks that have each address. A set also appears in
+    /// `entries` only if a Service Connect relay's access rules refer to it.
     pub(super) sets: OrdMap<Arc<str>, OrdMap<Ipv4Addr, u32>>,
 }
 
@@ -66,8 +67,8 @@ struct Encoded {
     sets: Vec<Arc<str>>,
 }
 
-/// Marks the agent's `known` entries in the replaced hash partitions `parts` as deleted in `update`, so that the agent
-/// can merge `update` as an ordinary delta.
+/// Handles an update that replaces whole hash partitions (`parts`) of the DNS name table. Marks the agent's `known`
+/// entries in those partitions as deleted in `update`, so that the agent can merge `update` as an ordinary delta.
 pub fn add_replaced(known: &wire::Names, parts: &[u32], update: &mut wire::Names) {
     if parts.is_empty() {
         return;
@@ -165,7 +166,7 @@ impl Table {
         Some(Update { head: head.written(), entries: entries.into_iter(), last })
     }
 
-    /// Like [`Self::since`], but for an agent that predates address sets: each name lists the addresses of its sets
+    /// Like [`Self::since`], but for an agent too old to understand address sets: each DNS name lists the addresses
     /// inline. Returns the whole table if `told` is `None`.
     pub fn expanded_since(&self, told: Option<&Self>) -> Option<wire::Names> {
         let (mut names, entries) = match told {
@@ -230,8 +231,8 @@ impl Table {
         differs.then(|| (wire::Names { zones: self.zones.to_vec(), ..head }, entries))
     }
 
-    /// Stores an entry, or removes it if `entry` is `None`. An equal existing entry is left in place, so that table
-    /// versions keep sharing it.
+    /// Stores an entry, or removes it if `entry` is `None`. If an equal entry already exists, it is left in place, so
+    /// that successive versions of the table keep sharing its memory.
     pub(super) fn put(&mut self, kind: Kind, key: &str, entry: Option<Entry>) {
         let part = part(key);
         let key = (part, kind, Arc::from(key));

@@ -170,8 +170,8 @@ fn check_pattern(pattern: &str, value: &str) -> Result<(), ApiError> {
     Err(ApiError::new(Exception::ParameterPatternMismatch, text))
 }
 
-/// Checks that a parameter can take another version. At the limit the oldest version is evicted, which is an error if
-/// it has a label.
+/// Checks that another version can be added to a parameter. At the version limit the oldest version would be evicted,
+/// so the check fails if that version has a label.
 fn check_history(known: &Parameter) -> Result<(), ApiError> {
     let oldest = &known.versions[0];
     if known.versions.len() < PARAMETER_VERSIONS || oldest.labels.is_empty() {

@@ -21,7 +21,8 @@ use crate::state::State;
 /// The security groups of one region and the addresses of their members, maintained incrementally.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Groups {
-    /// The state's security groups as of the last update, retained like `balancers` to detect changes.
+    /// The state's security groups as of the last update, retained to detect changes. `balancers` serves the same
+    /// purpose for load balancers.
     stored: OrdMap<String, Arc<SecurityGroup>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
     /// The stored security groups, plus the synthetic groups that allow traffic from proxies.
@@ -155,8 +156,8 @@ impl Groups {
     /// affected.
     pub(super) fn follow_host(&mut self, region: &State, id: InstanceId) -> bool {
         let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
-        // A host's traffic comes from its own address when routed directly, and from the first address of its block
-        // over the overlay.
+        // A host's traffic has one of two source addresses: the host's own address when routed directly, or the first
+        // address of its task address block over the overlay network.
         let network = there.and_then(|instance| instance.network);
         let own = network.into_iter().flat_map(|place| [place.address, place.block.first()]);
         let now: Vec<Ipv4Addr> = own.collect();

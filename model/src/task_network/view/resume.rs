@@ -18,7 +18,8 @@ const PEERS: &str = "peers";
 const LAYOUT: &str = "layout";
 /// The prefix of a security group's digest key. The group id follows it.
 const GROUP: &str = "g/";
-/// The prefix of a digest key for VPC tasks. The first two hexadecimal digits of their task ids follow it.
+/// The prefix of the digest key for a set of VPC tasks. It is followed by the two hexadecimal digits with which their
+/// task ids start.
 const TASKS: &str = "t/";
 
 pub(super) fn hash_of_place(place: &Place) -> u64 {
@@ -29,8 +30,8 @@ pub(super) fn hash_of_place(place: &Place) -> u64 {
 // === impl Fleet ===
 
 impl Fleet {
-    /// Returns the update for a reconnecting agent, given the digests of the network that it has. Returns `None` if its
-    /// instance has no address block for tasks.
+    /// Returns the update for a reconnecting agent, given the digests of the agent's copy of the network. Returns
+    /// `None` if its container instance has no address block for tasks.
     pub fn resume(
         &self,
         known: &BTreeMap<String, u64>,
@@ -71,7 +72,7 @@ impl Fleet {
         Some(News::Delta(delta))
     }
 
-    /// Adds to an update from [`Self::news`] the new digests of the network parts that it changes.
+    /// Takes an update from [`Self::news`], and adds the new digest of each network part that the update changes.
     pub fn add_digests(&self, news: &mut News, region: Option<&Region>, instance: InstanceId) {
         let delta = match news {
             News::Whole(whole) => {

@@ -1,5 +1,5 @@
-//! Tests that the incrementally updated `Fleet`, and the network that agents build from its deltas, equal a full
-//! recomputation.
+//! Tests that the incrementally updated `Fleet` equals a full recomputation. The same must hold for the networks that
+//! agents build from its deltas.
 
 use std::sync::Arc;
 

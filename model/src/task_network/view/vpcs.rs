@@ -1,7 +1,7 @@
 //! The VPCs of a region as agents need them: subnets, the ports that proxies serve, and tasks.
 //!
 //! An agent receives all tasks of the VPCs that its own tasks are in. From other VPCs it receives only the tasks that
-//! its proxy, or a client that resolved a DNS name, may connect to, because each of those tasks needs a route.
+//! need a route. Those are the tasks that its proxy may connect to, or that a client may find through DNS.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -29,7 +29,8 @@ use crate::state::State;
 /// The subnets, listeners and tasks of one region's VPCs, maintained incrementally for agents.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
-    /// The state's VPC resources as of the last update, retained like the next two tables to detect changes.
+    /// The state's VPC resources as of the last update, retained to detect changes. `balancers` and `target_groups`
+    /// serve the same purpose.
     resources: OrdMap<String, Arc<Resource>>,
     balancers: OrdMap<String, Arc<LoadBalancer>>,
     target_groups: OrdMap<String, Arc<TargetGroup>>,
@@ -47,8 +48,8 @@ pub(super) struct Vpcs {
     used: Counts<InstanceId, String>,
 }
 
-/// The checksum key for tasks that are sent to every host. It equals the default VPC's id in agent messages, since all
-/// tasks of that VPC are sent to every host.
+/// The checksum key for tasks that are sent to every host. It is empty, like the default VPC's id in agent messages,
+/// since all tasks of that VPC are sent to every host.
 const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -140,8 +141,8 @@ impl Vpcs {
         let now: BTreeSet<Ipv4Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
         let changed = &now ^ self.targets.as_ref();
         self.targets = Arc::new(now);
-        // Being a target only makes a task visible to all hosts if its address is from its subnet, so the index of
-        // those addresses is enough.
+        // A load balancer target is sent to all hosts only if its address comes from its VPC subnet. So it is enough to
+        // search the index of subnet addresses.
         let index = &region.index.tasks_by_address;
         let holders =
             changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
@@ -252,8 +253,8 @@ impl Vpcs {
         let service = task.service().and_then(|key| region.service(&key));
         let is_found = service.is_some_and(|service| is_served(service));
         let is_target = address.is_some_and(|address| self.targets.contains(&address));
-        // Tasks of the default VPC go to every host, because any task in that VPC may have a rule that refers to one of
-        // its user-created subnets.
+        // Tasks of the default VPC are sent to every host. The reason is that a security group rule of any task in that
+        // VPC may refer to one of the VPC's user-created subnets.
         let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
         Some(Part { instance: task.instance, interface, address, via, is_served })
     }

@@ -83,8 +83,8 @@ impl Chaos {
     }
 
     fn field(&mut self, field: &FieldDescriptor, depth: u32) -> Option<Value> {
-        // Skip maps outside the ECS package: only ECS maps have string values, and validation never reads those of
-        // `google.protobuf`.
+        // Skip maps outside the ECS package: only ECS maps have string values, and validation never reads the maps of
+        // `google.protobuf` messages.
         if field.is_map() && field.parent_message().package_name() != "berth.ecs.v1" {
             return None;
         }

@@ -22,7 +22,8 @@ struct Pin {
 // === impl Pins ===
 
 impl Pins {
-    /// Computes the placement constraints of `claims`. `service` is `None` for a standalone task.
+    /// Computes the placement constraints of a task that uses the persistent volumes in `claims`. `service` is `None`
+    /// for a standalone task.
     pub fn new(view: &State, cluster: &ClusterName, service: Option<&Service>, claims: &[Claim]) -> Self {
         let pin = |claim: &Claim| {
             let name = claim.name.clone();
@@ -34,8 +35,8 @@ impl Pins {
                     let of_cluster =
                         || view::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
                     let host = service.and_then(|service| own_copy(view, service, claim)).or_else(of_cluster);
-                    // The volume has no record yet that a user could release, so a deregistered host must not block the
-                    // task.
+                    // Ignore a deregistered host. The volume has no record yet, so a user could not release it to
+                    // unblock the task.
                     let is_registered = |id: &InstanceId| {
                         view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
                     };
@@ -55,8 +56,8 @@ impl Pins {
         pins
     }
 
-    /// Pins the volumes, and so all further tasks, to `host` if none of them has a host yet. Returns whether they were
-    /// pinned.
+    /// If none of the volumes has a host yet, pins them to `host`, which also pins all further tasks that use them.
+    /// Returns whether the volumes were pinned.
     pub fn bind(&mut self, host: InstanceId) -> bool {
         let is_unbound = self.is_unbound();
         if is_unbound {

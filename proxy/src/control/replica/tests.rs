@@ -10,7 +10,7 @@ use super::*;
 use crate::control::reporter::Reporter;
 use crate::health::fallback;
 
-/// Builds a group entry whose targets have these ports. The target on port 9 has no health verdict.
+/// Builds a target group entry whose targets have these ports. The entry lists the target on port 9 as not healthy.
 fn group(key: u64, ports: &[u16], is_checked_elsewhere: bool) -> wire::Entry {
     let check = wire::HealthCheck { interval_ms: 5_000, timeout_ms: 1_000, ..wire::HealthCheck::default() };
     let group = wire::TargetGroup {
@@ -171,7 +171,7 @@ async fn the_cache_grows_by_each_update_and_survives_damage_at_any_byte() {
             "byte {at}"
         );
     }
-    // An older controller sends full tables instead of updates.
+    // A controller of an older Berth version sends full tables instead of updates.
     let target_groups = vec![wire::TargetGroup::read(&group(1, &[7], false).body).unwrap()];
     replica.apply(wire::Table { target_groups, ..wire::Table::default() }, &traffic);
     assert!(!path.exists() && replica.digests().is_empty());

@@ -58,7 +58,7 @@ pub(crate) struct Reply {
     pub(crate) spelling: Spelling,
 }
 
-/// The spare capacity for the headers that the proxy adds.
+/// The spare capacity of a request's header map, for the headers that the proxy adds.
 const ADDED_HEADERS: usize = 5;
 
 /// Parses and removes the first request from `unread`, if it is complete and the relay supports it. Otherwise `unread`
@@ -84,7 +84,7 @@ pub(crate) fn parse_request(unread: &mut Bytes) -> Result<Request, Declined> {
 /// Removes the head of a response from `unread`, if it is complete.
 pub(crate) fn parse_response(unread: &mut Bytes) -> io::Result<Option<Reply>> {
     let mut config = ParserConfig::default();
-    // RFC 9112, section 5, requires a proxy to repair these two syntax errors.
+    // RFC 9112, section 5, requires a proxy to repair two syntax errors: spaces after header names, and folded headers.
     config.allow_spaces_after_header_name_in_responses(true);
     config.allow_obsolete_multiline_headers_in_responses(true);
     let (mut few, mut many) = ([const { MaybeUninit::uninit() }; RELAYED_HEADERS], Vec::new());

@@ -57,8 +57,8 @@ pub(crate) async fn send(
 /// system call only if the runtime saw an event.
 pub(crate) fn is_silent(stream: &mut Stream) -> bool {
     let mut byte = [0];
-    // Without `unconstrained`, a task that has used up its tokio budget would see every read as pending, and so every
-    // connection as usable.
+    // Without `unconstrained`, every read would be pending in a task that has used up its tokio budget, so every
+    // connection would look usable.
     let reading = pin!(unconstrained(stream.read(&mut byte)));
     reading.poll(&mut Context::from_waker(Waker::noop())).is_pending()
 }
@@ -81,7 +81,7 @@ impl Exchange {
             if ready!(self.poll_fill(context))? == 0 {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
-            // A head that arrives in many parts is parsed again only when it may be complete.
+            // A response head that arrives in many parts is parsed again only when it may be complete.
             if seen > 0 && !has_empty_line(&self.unread[seen.saturating_sub(2)..]) {
                 continue;
             }

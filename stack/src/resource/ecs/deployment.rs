@@ -1,7 +1,8 @@
 //! Waits for an ECS deployment, and explains why it failed.
 //!
-//! A step follows the deployment that it started, so that a rollback by the circuit breaker fails the stack. Tasks that
-//! keep failing end the wait early. A task that is merely slow does not: only its health checks can fail it.
+//! A stack step follows the deployment that it started, so that a rollback by the circuit breaker fails the stack.
+//! Tasks that keep failing end the wait early. A task that is merely slow does not end the wait, unless it fails its
+//! health checks.
 
 use serde_json::{Value, json};
 
@@ -35,8 +36,8 @@ pub(super) fn is_running(deployment: &Value) -> bool {
     has("PENDING IN_PROGRESS", &text(&deployment["status"]))
 }
 
-/// Requests the rollback of a running deployment, which keeps the old tasks, whereas a new deployment would replace
-/// them. Returns true while the rollback is requested but has not started.
+/// Requests the rollback of a running deployment. A rollback keeps the old tasks, whereas a new deployment would
+/// replace them. Returns true while the rollback is requested but has not started.
 pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, Failure> {
     if !is_running(deployment) {
         return Ok(deployment["status"] == "ROLLBACK_REQUESTED");
@@ -69,12 +70,13 @@ pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
     }
     match judge(r, &service, &record) {
         Ok(progress) => Ok(progress),
-        // The rollback has restored the old settings. Succeed even if they fail too, so that the stack does not block a
-        // fix.
+        // The stack's rollback has restored the service's old settings. Succeed even if the deployment of those
+        // settings fails too, so that the stack does not block a fix.
         Err(_) if r.context.is_rollback => Ok(Progress::Done),
         Err(verdict) => {
             let diagnosis = diagnosis(r, &service, &record).await?;
-            // ECS's failure reason may end with the task's reason. Cut that part, because the diagnosis repeats it.
+            // The deployment's failure reason may end with a task's stop reason. Cut that part, because the diagnosis
+            // repeats it.
             let short = verdict.split_once(" (task ").filter(|_| !diagnosis.is_empty());
             Err(Failure::new(
                 short.map_or_else(|| verdict.clone(), |(start, _)| sentence(start)) + &diagnosis,
@@ -190,8 +192,8 @@ async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String
     Ok(Some(report + &log(&lines)))
 }
 
-/// Returns a sort key for how likely a container is to have stopped its task. The other containers exit with 0, or with
-/// the code of SIGKILL or SIGTERM.
+/// Returns a sort key for how likely a container is to have stopped its task. Containers that did not cause the stop
+/// exit with 0, or with the code of SIGKILL or SIGTERM.
 fn blame(container: &Value) -> (bool, bool, bool, bool) {
     let has_failed = container["exitCode"].as_i64().is_some_and(|code| ![0, 137, 143].contains(&code));
     let is_unhealthy = container["healthStatus"] == "UNHEALTHY";

@@ -86,8 +86,8 @@ async fn delete(r: Step<'_>) -> Result<Progress, Failure> {
         for arn in revisions(r).await?.into_iter().filter(|arn| arn != r.id()) {
             let tags = tags_of(r, &arn).await?;
             let has = |key: &str, value: &str| tags.get(key).is_some_and(|found| found == value);
-            // Only this resource's revisions count. The checks below allow for a pipeline that copied their tags to a
-            // revision of its own.
+            // Only this resource's revisions count. The checks below allow for a deployment pipeline that registered
+            // its own revision with a copy of this resource's tags.
             if !has(tag::STACK, r.context.stack_name) || !has(tag::LOGICAL_ID, r.context.logical_id) {
                 continue;
             }

@@ -215,7 +215,8 @@ impl Builder {
         fleet
     }
 
-    /// Sets up the fleet's slot, hosts, identity files and command lines, without starting any controller or agent.
+    /// Reserves the fleet's slot (its directory, ports and addresses), and sets up its hosts, identity files and
+    /// command lines. Starts no controller or agent.
     async fn prepare(&mut self, turn: Turn) -> Result<Fleet> {
         let slot = Slot::take_for(self.limit)?;
         let dir = slot.dir().to_owned();
@@ -249,7 +250,8 @@ impl Builder {
             fleet.controllers.push(self.controller_seat(number, &addresses, &fleet.dir)?);
         }
         for number in 0..self.agents_in_all() {
-            // Agents are not configured with the spare controllers' addresses. They have to learn those at run time.
+            // Agents are not configured with the spare controllers' addresses. The agents have to learn those addresses
+            // at run time.
             let agent = self.agent(number, &addresses[..self.controllers], &fleet)?;
             fleet.agents.push(agent);
         }

@@ -29,8 +29,8 @@ impl Fleet {
         machines::power_off(&self.dir, token).expect("the machine has started");
     }
 
-    /// Checks that the leader has recorded the driver's machine shapes. Auto Scaling groups can be created only after
-    /// that.
+    /// Checks that the leader has recorded the machine types that the driver offers. Auto Scaling groups can be created
+    /// only after that.
     pub(super) async fn knows_its_driver(&self) -> Result<()> {
         let described =
             self.api().capacity.describe_machine_drivers(DescribeMachineDriversRequest {}).await?;

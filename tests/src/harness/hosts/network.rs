@@ -1,8 +1,9 @@
-//! The virtual network of a slot's simulated hosts: a bridge, veth pairs and addresses, all set up with the `ip`
+//! The virtual network of a fleet's simulated hosts: a bridge, veth pairs and addresses, all set up with the `ip`
 //! command.
 //!
-//! Host `n` of slot `s` has the address `10.250.s.(10 + n)` in the namespace `berth-s-hn`. The switch is the bridge
-//! `br0` in `berth-s-sw`. The test process has the address `10.250.s.1` on the interface `berth-s`.
+//! In the fleet with slot number `s`, host `n` has the address `10.250.s.(10 + n)` in the namespace `berth-s-hn`. The
+//! switch is the bridge `br0` in `berth-s-sw`. The test process has the address `10.250.s.1` on the interface
+//! `berth-s`.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -12,14 +13,14 @@ use anyhow::Result;
 
 use crate::harness::command::run;
 
-/// The virtual network of a slot's hosts. It is removed by [`sweep`] and not on drop, because its namespaces still have
-/// processes at that point.
+/// The virtual network of a fleet's simulated hosts. [`sweep`] removes it. Dropping it does not, because its namespaces
+/// still have processes at that point.
 #[derive(Debug)]
 pub(super) struct Network {
     slot: u8,
 }
 
-/// Removes the network namespaces of a slot, and the test process's interface to them.
+/// Removes the network namespaces of the fleet with this slot number, and the test process's interface to them.
 pub(super) fn sweep(slot: u8) {
     // Delete the interface explicitly. It would disappear with the switch's namespace, but the kernel does that only
     // after a delay.

@@ -9,8 +9,8 @@ const BYTES_PER_MIB: u64 = 1 << 20;
 const WEIGHTS: (i64, i64) = (1, 10_000);
 const SHARES: (i64, i64) = (2, 262_144);
 
-/// The formula with which runc converts CPU shares to a cgroup v2 weight. Newer versions map the default shares to the
-/// default weight, so a container with 1,024 shares equals one that sets no shares.
+/// The formula with which runc converts CPU shares to a cgroup v2 weight. Newer runc versions map the default shares to
+/// the default weight, so a container with 1,024 shares gets the same weight as one that sets no shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Weights {
     Straight,
@@ -30,7 +30,7 @@ pub(super) fn files(
     let mut files = Vec::new();
     match version {
         Version::One => {
-            // Without this, older kernels do not count the memory of child cgroups.
+            // Without this setting, older Linux kernels do not count the memory of child cgroups.
             files.push(("memory", "memory.use_hierarchy", "1".to_owned()));
             files.extend(memory.map(|bytes| ("memory", "memory.limit_in_bytes", bytes)));
             files.push(("cpu", "cpu.shares", limits.cpu_shares.to_string()));
@@ -65,7 +65,8 @@ pub(super) fn properties((version, weights): (Version, Weights), limits: TaskLim
 // === impl Weights ===
 
 impl Weights {
-    /// Returns the formula of the runc version that Docker reports, such as `v1.1.12-0-g51d5e946`.
+    /// Returns the formula for CPU weights that a runc version uses. The version is as Docker reports it, such as
+    /// `v1.1.12-0-g51d5e946`.
     pub(super) fn of_runc(version: &str) -> Self {
         let numbers = version.trim_start_matches('v').split(|letter: char| !letter.is_ascii_digit());
         let numbers: Vec<u32> =
@@ -86,8 +87,8 @@ impl Weights {
     }
 }
 
-/// Converts CPU shares to a weight along a curve that maps the minimum, default and maximum shares to the minimum,
-/// default and maximum weight.
+/// Converts CPU shares to a cgroup v2 weight along a curve. The curve maps the minimum, default and maximum shares to
+/// the minimum, default and maximum weight.
 #[allow(clippy::cast_possible_truncation, clippy::cast_precision_loss, reason = "between 1 and 10,000")]
 fn curved(shares: i64) -> i64 {
     let log = (shares as f64).log2();

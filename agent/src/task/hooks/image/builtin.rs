@@ -116,7 +116,8 @@ mod tests {
     use crate::ledger::{Ledger, memory};
     use crate::runtime::sim::{self, Sim};
 
-    /// Ensures a built-in image while no controller is reachable. The simulated runtime has every image cached.
+    /// Requests an image of the built-in registry while no controller is reachable. The simulated runtime has every
+    /// image cached.
     async fn ensure(behavior: PullBehavior, reference: &str) -> Result<String, String> {
         let (clock, entropy) = (Clock::simulated(0), Entropy::seeded(1));
         let runtime = Arc::new(Sim::new(sim::Options::default(), clock.clone(), entropy.clone()));

@@ -99,7 +99,7 @@ impl Shared {
         Setup {
             storage: Storage::Memory(self.disk.clone()),
             address: address(self.number),
-            // Small limits, so that snapshots are created, sent and installed.
+            // Use small limits, so that snapshots are created, sent and installed.
             config: Config { snapshot_every_entries: 200, keep_entries: 20, ..Config::default() },
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
@@ -120,7 +120,8 @@ impl Shared {
                 Some((view, Condition::Term(consensus.leadership().borrow().term)))
             }
             0 => consensus.basis().await,
-            // Used even where production code would not try it: the leader's revision check alone must be sufficient.
+            // Use a revision condition even where production code would not try it: the leader's revision check alone
+            // must be sufficient.
             1 => Some((view.clone(), Condition::Revision(view.revision()))),
             _ => None,
         }

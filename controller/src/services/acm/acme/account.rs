@@ -1,4 +1,4 @@
-//! The ACME account. Its private key is stored, sealed, with every certificate that was ordered with it.
+//! The ACME account. Its private key is encrypted and stored with every certificate that the account ordered.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,11 @@ use tokio::sync::OnceCell;
 use super::client::Client;
 use super::{At, Error, Issuing, is_problem};
 
-/// The subject under which the private key of the ACME account is sealed.
+/// The associated data with which the private key of the ACME account is encrypted.
 const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL;
 
-/// The account key of this leader, as PKCS #8. Concurrent first orders share one registration.
+/// The ACME account key that this leader uses, as PKCS #8. If the first orders run concurrently, they share one account
+/// registration.
 pub(super) type Accounts = OnceCell<Vec<u8>>;
 
 /// The file of `--acme-eab-file` cannot be used.
@@ -68,7 +69,7 @@ impl Issuing {
             let generate = || Ok(Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec());
             return stored.pop_first().map_or_else(generate, Ok);
         };
-        // A stored key may be from another server, or from before the binding was configured.
+        // A stored account key may be from another ACME server, or from before external account binding was configured.
         for key in stored {
             match self.log_in(&key, client).await {
                 Err(error)

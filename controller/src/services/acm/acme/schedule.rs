@@ -17,7 +17,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// How often renewal information is fetched, unless the server sends `Retry-After`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
-/// The number of consecutive failed orders after which a `badNonce` error is not retried promptly any more.
+/// The number of consecutive failed orders after which a `badNonce` error no longer gets a prompt retry.
 const PROMPT_RETRIES: u32 = 6;
 
 /// The leader's in-memory retry and renewal timers of one certificate.

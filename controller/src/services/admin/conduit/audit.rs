@@ -62,8 +62,8 @@ impl Record {
         }
     }
 
-    /// Returns the history line for the start of the session. Returns `None` for port forwarding and file stats, which
-    /// are only logged: connections come by the hundred.
+    /// Returns the line for the task's history at the start of the session. Returns `None` for port forwarding and file
+    /// stats. Those are only logged, because there can be hundreds of connections.
     pub(super) fn line(&self) -> Option<String> {
         let insisted = if self.is_forced { ", forced" } else { "" };
         let Self { caller, from, container, action, .. } = self;

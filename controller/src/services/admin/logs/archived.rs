@@ -25,7 +25,7 @@ use crate::store::logs::LogArchive;
 
 /// The polling interval for a log that is followed.
 const LOOK: Duration = Duration::from_millis(500);
-/// The number of empty polls after the task has stopped before the stream ends. An agent ships logs every second.
+/// The number of empty polls that end the stream once the task has stopped. An agent ships logs every second.
 const LAST_LOOKS: u32 = 6;
 /// How far back each poll reads again, because events within the same second may arrive out of order.
 const OVERLAP_MS: i64 = 1_000;
@@ -45,7 +45,7 @@ pub(super) struct Part {
     pub(super) follow: bool,
     pub(super) tail: Option<u32>,
     pub(super) since: Option<Timestamp>,
-    /// The time of the request. A log that is not followed ends there, however fast it grows.
+    /// The time of the request. Unless the log is followed, reading ends at this time, however fast the log grows.
     pub(super) now: Timestamp,
 }
 
@@ -60,7 +60,7 @@ struct Reader {
     from: Position,
     /// The earliest position that a poll may read again.
     floor: Position,
-    /// The positions already sent within the overlap that the next poll reads again, to skip duplicates.
+    /// The positions of the sent events that the next poll will read again. They are used to skip duplicates.
     shown: BTreeSet<Position>,
     chunks: VecDeque<LogChunk>,
     looks_in_vain: u32,

@@ -25,7 +25,7 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum retry delay for a driver that keeps failing.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The job that polls each machine driver for its shapes, images and machines.
+/// The job that polls each machine driver for its machine types, images and machines.
 pub(in super::super) struct Catalogs {
     calls: Calls,
     /// The times of the last calls, by driver name.
@@ -35,7 +35,7 @@ pub(in super::super) struct Catalogs {
 /// The times of the last `describe` and `list` calls to a driver.
 struct Survey {
     described_at: Option<Instant>,
-    /// The time of the last `list` call, or `None` if the last round failed.
+    /// The time of the last `list` call, or `None` if the last poll of the driver failed.
     listed_at: Option<Instant>,
 }
 
@@ -50,7 +50,7 @@ fn seen(machine: &berth_driver::Machine) -> Seen {
     }
 }
 
-/// Merges a driver's entries, one for each shape and zone, into one `Shape` for each name.
+/// Merges a driver's entries, one for each machine type and zone, into one `Shape` for each machine type.
 fn shapes(description: &Description) -> Vec<Shape> {
     let mut shapes: Vec<Shape> = Vec::new();
     for entry in &description.shapes {
@@ -183,8 +183,8 @@ impl Calls {
         Ok(())
     }
 
-    /// Compares the driver's machine list with the state, records the differences and deletes expired orphans. Returns
-    /// the driver's problem, if any.
+    /// Compares the driver's machine list with the state, and records the differences. Deletes orphans (machines that
+    /// are not in the state) once they expire. Returns the driver's problem, if any.
     async fn compare(
         &self,
         driver: &Driver,
@@ -196,12 +196,12 @@ impl Calls {
             Ok(all) => all,
             Err(error) => return Ok(Some(format!("list failed: {}", failure(&error).message))),
         };
-        // Read a current view, because a stale one would make a new machine look like an orphan.
+        // Read a current view, because a new machine would be missing from a stale view and look like an orphan.
         let whole = self.shared.installation().await?;
         let knows = |view: &berth_model::state::Installation, id: &str| {
             view.every_region().any(|region| region.asg().machine(id).is_some())
         };
-        // A machine that was deleted from the state during the `list` call is not an orphan either.
+        // Do not treat a machine as an orphan if it was deleted from the state during the `list` call.
         all.retain(|it| {
             it.belongs_to(installation) && (knows(&whole, &it.token) || !knows(&before, &it.token))
         });

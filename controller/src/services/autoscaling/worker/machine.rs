@@ -25,12 +25,14 @@ use crate::services::host::NewToken;
 
 /// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
 const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
-/// The interval and the total time for which `delete` is repeated while the machine is stopping.
+/// While a machine is stopping, `delete` is repeated. These are the interval between the calls and their total time
+/// limit.
 const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
 
 /// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
-/// The maximum number of concurrent calls of one kind. It is per driver, so that a hanging driver delays no other.
+/// The maximum number of concurrent driver calls of one kind. The limit is per driver, so that a hanging driver does
+/// not delay the others.
 const CALLS: usize = 32;
 
 /// The job that creates and deletes machines.

@@ -1,4 +1,5 @@
-//! Deletes retired resources, each after those that depend on it, and ends the operation.
+//! Deletes a stack's retired (replaced or removed) resources, and ends the operation. Each is deleted after the
+//! resources that depend on it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ impl Planner<'_> {
             if !failed.is_empty() || open.is_empty() {
                 return self.finish(&failed);
             }
-            // Retired resources from different templates can form a dependency cycle. Delete them all at once.
+            // Replaced or removed resources from different templates can form a dependency cycle. Delete them all at
+            // once.
             ready.extend(&open);
         }
         let steps = open.iter().filter(|resource| resource.step.is_some() && !is_waiting(resource)).count();
@@ -55,8 +57,8 @@ impl Planner<'_> {
         self.edits.push(Edit::Forget(resource.token.clone()));
     }
 
-    /// Returns whether a current resource has the same physical id as `retired`. That happens because some create calls
-    /// overwrite.
+    /// Returns whether a current resource has the same physical id as `retired`. That can happen because some create
+    /// calls overwrite an existing resource.
     fn is_in_use(&self, retired: &Resource) -> bool {
         fn identity(resource: &Resource) -> (&str, Option<&str>) {
             (&resource.type_name, resource.physical.as_ref().map(|physical| physical.id.as_str()))
@@ -80,8 +82,8 @@ impl Planner<'_> {
             }
     }
 
-    /// Ends the operation. After an update, resources that failed to delete stay retired, and the next operation tries
-    /// again.
+    /// Ends the stack's operation. After an update, resources that could not be deleted stay in the `retired` list, and
+    /// the next operation tries again.
     fn finish(&mut self, failed: &[&Arc<Resource>]) {
         let status = match (self.stack.status, failed.is_empty()) {
             (Status::DeleteInProgress, true) => Status::DeleteComplete,

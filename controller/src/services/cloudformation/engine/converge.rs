@@ -1,6 +1,7 @@
-//! Starts the steps that bring resources to a definition: the new one, or in a rollback the stable one.
+//! Starts the steps that make a stack's resources match a definition: the new one or, in a rollback, the last stable
+//! one.
 //!
-//! Nothing is deleted here. A replaced resource is retired, so that a rollback can restore it.
+//! Nothing is deleted here. A replaced resource is only set aside (retired), so that a rollback can restore it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ fn with_attributes(resource: &Resource, node: &Node) -> Resource {
 // === impl Planner ===
 
 impl Planner<'_> {
-    /// Starts the steps that are ready. Returns whether every resource matches the blueprint.
+    /// Starts the steps that are ready. Returns whether every resource matches the evaluated template.
     pub(super) fn converge(&mut self, blueprint: &Blueprint) -> bool {
         let stack = self.stack;
         let previous = stack.retired.values().filter(|resource| resource.retired == Some(Retired::Previous));
@@ -113,7 +114,8 @@ impl Planner<'_> {
         }));
     }
 
-    /// Returns whether the resource matches its node in the blueprint. If not, adds the edits that start its step.
+    /// Returns whether the resource matches its entry in the evaluated template. If not, adds the stack edits that
+    /// start creating or updating it.
     fn bring(
         &mut self,
         blueprint: &Blueprint,
@@ -212,7 +214,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns whether the resource's step is waiting, possibly for a resource that has not been started.
+/// Returns whether the step in progress on the resource is waiting. It may be waiting for another resource whose step
+/// has not started.
 pub(super) fn is_waiting(resource: &Resource) -> bool {
     resource.step.is_some_and(|step| step.stage != Stage::Create) && resource.reason.is_some()
 }

@@ -1,4 +1,4 @@
-//! Decides the next edits of a stack from its state: the transitions between phases and statuses.
+//! Decides the next changes (edits) to a stack's record from its state: the transitions between phases and statuses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ pub(super) struct Planner<'a> {
     pub(super) now: Timestamp,
     /// Whether an API call for one of the stack's resources is in progress.
     pub(super) has_calls: bool,
-    /// Logical ids that are known to match the definition in this phase.
+    /// The logical ids of the resources that are known to match the stack's definition in this phase of the operation.
     pub(super) settled: &'a mut BTreeSet<String>,
     pub(super) edits: Vec<Edit>,
 }
 
-/// The status of the parent stack's operation that a nested stack's update belongs to.
+/// The status of the parent stack's operation, for a nested stack whose update is part of that operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parent {
     Updating,
@@ -147,8 +147,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Ends a phase that was stopped, once no call is in progress and the result of every resource creation is
-    /// recorded.
+    /// Ends a phase of the operation after it was stopped. It waits until no API call is in progress and the result of
+    /// every resource creation is recorded.
     fn wind_down(&mut self, reason: &str) {
         let stack = self.stack;
         let unfinished = || stack.resources.values().filter(|resource| resource.step.is_some());

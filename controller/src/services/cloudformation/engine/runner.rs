@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// step's age.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 
-/// The blueprint of a definition, or the error from evaluating it.
+/// The evaluated template of a stack definition, or the error from evaluating it.
 type Evaluated = Result<Arc<Blueprint>, String>;
 
 pub(super) struct Runner {
@@ -39,13 +39,13 @@ pub(super) struct Runner {
     evaluated: Option<(Arc<Definition>, Evaluated)>,
     /// The operation id and phase that `settled` and `due` apply to.
     pass: Option<(String, Phase)>,
-    /// Logical ids that were found to match the definition.
+    /// The logical ids of the resources that were found to match the stack's definition.
     settled: BTreeSet<String>,
-    /// The time of the next call of each waiting step, by token.
+    /// The time of the next call of each waiting step, keyed by the resource's unique token.
     due: BTreeMap<String, Instant>,
-    /// The tokens of the steps that this runner recorded and has not called yet.
+    /// The unique tokens of the resources whose steps this runner has recorded but not yet called.
     fresh: BTreeSet<String>,
-    /// The tokens of the calls in progress, and of the results that have not been recorded.
+    /// The unique tokens of the resources that have a call in progress, or a result that has not been recorded.
     busy: BTreeSet<String>,
     calls: FuturesUnordered<BoxFuture<'static, Finished>>,
     finished: Vec<Finished>,

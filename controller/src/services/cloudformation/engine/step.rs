@@ -18,7 +18,7 @@ use super::super::data_key::DataKey;
 use super::plan::{Planner, is_rollback};
 use crate::client::{Caller, Client};
 
-/// A step that is still waiting or retrying after this time fails. Resource types have their own, shorter limits.
+/// The time after which a step that is still waiting or retrying fails. Resource types have their own, shorter limits.
 const STEP_LIMIT: Duration = Duration::from_secs(4 * 3600);
 /// The minimum length of a secret that is redacted from messages. Shorter values would match ordinary words.
 const SECRET_BYTES: usize = 4;
@@ -216,8 +216,8 @@ impl Finished {
         matches!(self.result, Next::Wait(_)).then_some(self.elapsed)
     }
 
-    /// Adds the edits that record this result, unless an earlier write with an unknown outcome has already applied
-    /// them.
+    /// Adds the stack edits that record this result. Adds nothing if an earlier write, whose outcome was unknown, has
+    /// already applied them.
     pub(super) fn record(&self, planner: &mut Planner<'_>) {
         let (stack, old) = (planner.stack, &self.resource);
         let current = if old.retired.is_some() {

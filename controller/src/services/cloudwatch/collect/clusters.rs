@@ -12,7 +12,8 @@ use super::usage::{Minute, Part, Tally, together};
 
 const ECS: &str = "AWS/ECS";
 
-/// The utilisation metrics, each with the function that selects its resource from a task's tally.
+/// The utilisation metrics, each with the function that selects its resource (CPU or memory) from a task's usage
+/// totals.
 const KINDS: [(&str, Part); 2] =
     [("CPUUtilization", |tally| tally.cpu), ("MemoryUtilization", |tally| tally.memory)];
 

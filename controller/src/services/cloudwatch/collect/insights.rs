@@ -20,7 +20,8 @@ use crate::store::metrics::key::TASK;
 
 const INSIGHTS: &str = "ECS/ContainerInsights";
 
-/// For each resource: its word in metric names (`CpuReserved`, `ContainerCpuUtilization`), its unit, and its selector.
+/// For CPU and memory: the word used in metric names (`CpuReserved`, `ContainerCpuUtilization`), the unit, and the
+/// function that selects its usage totals.
 const KINDS: [(&str, &str, Part); 2] =
     [("Cpu", "None", |tally| tally.cpu), ("Memory", "Megabytes", |tally| tally.memory)];
 
@@ -33,7 +34,7 @@ const OF_HOSTS: [(&str, OfHost); 3] = [
     ("instance_filesystem_utilization", |host| host.disk),
 ];
 
-/// The tallies of tasks or containers, grouped by the value of a metric dimension.
+/// The usage totals of tasks or containers, grouped by the value of a metric dimension.
 type By<'a> = BTreeMap<&'a str, Vec<&'a Tally>>;
 
 fn number(count: usize) -> f64 {

@@ -22,7 +22,8 @@ const CLASSIC: &str = "AWS/ELB";
 /// Each proxy's counters at the end of the previous minute, by proxy id and ARN.
 #[derive(Default)]
 pub(super) struct Counted {
-    /// The proxies that have already reported. A counter that newly appears on one of them started at zero.
+    /// The proxies that have already reported. A counter that newly appears in the report of such a proxy is taken to
+    /// have started at zero.
     proxies: BTreeSet<String>,
     groups: BTreeMap<(String, String), traffic::TargetGroupReport>,
     faults: BTreeMap<(String, String), BTreeMap<u32, u64>>,
@@ -146,8 +147,8 @@ impl Counted {
             .for_each(|(name, count)| points.count(place, name, number(*count)));
     }
 
-    /// Records the counters of newly seen proxies as their baseline, because it is unknown when their earlier requests
-    /// happened.
+    /// Records the counters of newly seen proxies as their baseline, because the time of the requests that they have
+    /// already counted is unknown.
     pub(super) fn meet(&mut self, reports: &[traffic::Report]) {
         for report in reports {
             if !self.proxies.insert(report.proxy_id.clone()) {
@@ -257,7 +258,7 @@ impl Answers {
         }
     }
 
-    /// Returns the statistics of the time until targets began to respond, in seconds.
+    /// Returns the statistics of target response time: the seconds until a target began to respond.
     pub(super) fn times(&self) -> Stats {
         self.latencies.stats(number(self.latency_us) / 1e6)
     }

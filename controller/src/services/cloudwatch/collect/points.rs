@@ -3,7 +3,7 @@
 use berth_model::cloudwatch::metric::{Metric, Stats};
 use berth_proto::peer::v1 as peer;
 
-/// The data points of one minute. New points are added for `region`.
+/// The metric data points of one minute. New points are added to the region in `region`.
 #[derive(Default)]
 pub(super) struct Points {
     pub(super) region: String,

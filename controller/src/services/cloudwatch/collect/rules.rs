@@ -12,7 +12,7 @@ use super::points::Points;
 /// For each region and rule: the number of finished deliveries, and how many of them failed or were dropped.
 type Counts = BTreeMap<(String, RuleKey), [u64; 2]>;
 
-/// The delivery counts at the end of the last minute, or at this leader's first sample.
+/// The rules' delivery counts at the end of the previous minute, or when this leader first sampled them.
 #[derive(Default)]
 pub(super) struct Invocations(Option<Counts>);
 

@@ -19,7 +19,8 @@ pub(super) const FLOWS: [&str; 4] =
 #[derive(Default)]
 pub(super) struct Minute {
     pub(super) number: u32,
-    /// The tallies of tasks, by region and service. Tasks without a service are under an empty service name.
+    /// The summed usage samples of tasks, by region and service. Tasks without a service are under an empty service
+    /// name.
     services: BTreeMap<(String, ServiceKey), BTreeMap<TaskId, Tally>>,
     hosts: BTreeMap<InstanceId, HostSample>,
     /// The number of samples of each host, and the sums of their CPU and memory percentages.
@@ -54,7 +55,7 @@ pub(super) struct Share {
     pub(super) used: f64,
 }
 
-/// Selects one resource, such as CPU or memory, from a tally.
+/// Selects one resource, such as CPU or memory, from the summed usage samples in a `Tally`.
 pub(super) type Part = fn(&Tally) -> Share;
 
 /// Returns the sum of the tasks' average reservation and usage of one resource.
@@ -97,13 +98,13 @@ impl Minute {
         }
     }
 
-    /// Returns the tallies of a service's tasks.
+    /// Returns the summed usage samples of each task of a service.
     pub(super) fn of_service(&self, region: &str, key: &ServiceKey) -> Vec<&Tally> {
         let tasks = self.services.get(&(region.to_owned(), key.clone()));
         tasks.into_iter().flat_map(BTreeMap::values).collect()
     }
 
-    /// Returns the tallies of a cluster's tasks.
+    /// Returns the summed usage samples of each task of a cluster.
     pub(super) fn of_cluster(
         &self,
         region: &str,
@@ -144,7 +145,7 @@ impl Tally {
             let own =
                 facts.and_then(|facts| facts.containers.iter().find(|container| container.name == *name));
             let reserved = |part: fn(&ContainerFacts) -> u32, all: u32| {
-                // A container without a reservation is measured against the task's reservation.
+                // If a container has no reservation, its usage is measured against the task's reservation.
                 own.map(part).filter(|reserved| *reserved > 0).unwrap_or(all)
             };
             let container = self.containers.entry(name.clone()).or_default();

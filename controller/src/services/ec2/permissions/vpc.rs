@@ -169,7 +169,8 @@ fn on<T: Kind>(id: &str, needs: &mut Needs<'_>) {
     needs.on(resource(T::TYPE, id, needs.view));
 }
 
-/// Authorises the operation on the record that matches `is_meant`. The id in the ARN is `*` if no record matches.
+/// Authorises the operation on the VPC resource that matches the predicate `is_meant`. The id in the ARN is `*` if no
+/// resource matches.
 fn on_match<T: Kind>(is_meant: impl Fn(&T) -> bool, needs: &mut Needs<'_>) {
     let view = needs.view;
     on::<T>(view.vpcs().all::<T>().find(|(_, spec)| is_meant(spec)).map_or("*", |(id, _)| id), needs);

@@ -80,7 +80,8 @@ pub(crate) fn subnet(
     tasks: u64,
 ) -> pb::Subnet {
     let (spec, view) = (&subnet.spec, catalog.view);
-    // A default subnet reports the default VPC's whole range, because hosts get blocks of it regardless of their zone.
+    // A default subnet reports the default VPC's whole CIDR block, because hosts get parts of that block regardless of
+    // their zone.
     let cidr = spec.cidr.unwrap_or(range);
     let free = cidr.len().saturating_sub(RESERVED_ADDRESSES + tasks);
     let zone_id = catalog.zones.letter_of(&spec.zone).map(|letter| zone::id(letter, &view.scope().region));

@@ -9,8 +9,8 @@ use berth_proto::ec2::v1 as pb;
 
 use super::Listed;
 
-/// The maximum number of steps for the filters of one request, where a step is about one byte comparison. A request
-/// that needs more is rejected before the filter that would exceed the budget runs.
+/// The maximum number of steps for the filters of one request, where a step is about one byte comparison. If a filter
+/// would exceed this budget, the request is rejected before that filter runs.
 const BUDGET: usize = 100_000_000;
 
 /// The cost, in steps, of fetching a field or starting a match.

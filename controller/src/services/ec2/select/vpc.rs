@@ -28,7 +28,8 @@ fn each<'a, T>(items: &'a [T], value: fn(&'a T) -> &'a str) -> Vec<&'a str> {
     items.iter().map(value).filter(|value| !value.is_empty()).collect()
 }
 
-/// Implements [`Listed`] for a message with tags. Filters with one value come first, and after a `;` those with several.
+/// Implements [`Listed`] for a message with tags. The macro takes the single-valued filters first, then a `;`, then the
+/// multi-valued filters.
 macro_rules! listed {
     (
         $message:ident, $kind:ident, $id:ident,

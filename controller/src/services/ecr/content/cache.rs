@@ -1,7 +1,7 @@
 //! The pull-through cache: fetches manifests and layers from an upstream registry when they are first pulled.
 //!
-//! A controller runs at most one fetch of each at a time. The download runs in a separate task, so it continues if the
-//! client disconnects.
+//! A controller runs at most one fetch of each manifest or layer at a time. The download runs in a separate task, so it
+//! continues if the client disconnects.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::error::Unavailable;
 use crate::services::ecr::upstream::{Failure, Upstream};
 use crate::store::blobs::Stored;
 
-/// How long a pull waits for the upstream registry before it gets the cached copy of a tag.
+/// How long a pull of a tag waits for the upstream registry before it falls back to the cached copy.
 const REFRESH_WAIT: Duration = Duration::from_secs(3);
 
 /// The status of a manifest in the pull-through cache.
@@ -34,8 +34,8 @@ enum Cached {
 // === impl Content ===
 
 impl Content {
-    /// Fetches the manifest from upstream if a cache rule covers the repository and it is not fresh. Returns the
-    /// updated view.
+    /// Fetches a manifest from the upstream registry if a cache rule covers the repository and there is no fresh cached
+    /// copy. Returns the updated view.
     pub(in crate::services::ecr) async fn cache_manifest(
         &self,
         view: RegionView,
@@ -59,7 +59,8 @@ impl Content {
         Ok(tokio::time::timeout(REFRESH_WAIT, fetched).await.ok().and_then(Result::ok).unwrap_or(view))
     }
 
-    /// Fetches the layer from upstream if a cached image refers to it and it is missing. Returns the updated view.
+    /// Fetches a missing layer from the upstream registry if a cached image refers to the layer. Returns the updated
+    /// view.
     pub(super) async fn cache_layer(
         &self,
         view: RegionView,
@@ -76,8 +77,8 @@ impl Content {
     async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> Cached {
         let Some(repository) = view.ecr().repositories.get(repository) else { return Cached::Missing };
         let Some((digest, image)) = repository.image(reference) else {
-            // A deleted image that a task still needs counts as stale, so that pulling it does not depend on the
-            // upstream registry.
+            // If a task still needs a deleted image, treat the image as stale rather than missing, so that it can be
+            // pulled without the upstream registry.
             return if repository.find(reference).is_some() { Cached::Stale } else { Cached::Missing };
         };
         if !self

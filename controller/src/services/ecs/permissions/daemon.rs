@@ -93,8 +93,8 @@ fn existing(arn: &str, needs: &mut Needs<'_>) {
     needs.on(by_arn(arn, needs.view));
 }
 
-/// Adds the permissions to run a daemon task definition on these providers. `ecs:task-definition` is set too, so that a
-/// policy that limits which task definitions may run also applies to daemons.
+/// Adds the permissions to run a daemon task definition on these capacity providers. Also sets the condition key
+/// `ecs:task-definition`, so that a policy's restrictions on task definitions apply to daemons too.
 fn run(reference: &str, capacity_providers: &[String], needs: &mut Needs<'_>) {
     let view = needs.view;
     let arn = definition(reference, view).arn;

@@ -81,8 +81,8 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     }
 }
 
-/// Declares the permissions of deployment operations. Stopping one rolls back to a revision that the service runs or
-/// last ran, so no role is passed.
+/// Declares the permissions of deployment operations. Stopping a deployment needs no `iam:PassRole`, because it rolls
+/// back to a revision that the service runs or last ran.
 fn deployments(operations: &mut Operations) {
     declare!(operations, DescribeServiceDeploymentsRequest, |request, needs| {
         parts("service-deployment", &request.service_deployment_arns, needs);

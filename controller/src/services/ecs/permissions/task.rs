@@ -67,8 +67,8 @@ fn definitions(operations: &mut Operations) {
         needs.keys("ecs:compute-compatibility", request.requires_compatibilities().map(|it| it.aws_name()));
         register(request, needs);
     });
-    // On AWS these two operations have no resource. With one, a policy can restrict a team to its own families; `*`
-    // still matches.
+    // On AWS these two operations have no IAM resource. Berth gives them one, so that a policy can restrict a team to
+    // its own task definition families. A policy with the resource `*` still matches.
     declare!(
         operations,
         DescribeTaskDefinitionRequest | DeregisterTaskDefinitionRequest,

@@ -59,7 +59,8 @@ fn registered(instance: &ContainerInstance) -> Vec<pb::Resource> {
     resources
 }
 
-/// Returns `remainingResources`. As in ECS, it lists the free amounts of resources, but the ports that are in use.
+/// Returns `remainingResources`. As in ECS, it lists the free amount of each resource, except for ports, where it lists
+/// those in use.
 fn remaining(instance: &ContainerInstance, view: &State) -> Vec<pb::Resource> {
     let (capacity, held) = (&instance.capacity, &instance.held);
     let mut resources = vec![
@@ -138,7 +139,7 @@ fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
         result(Type::AgentConnectivity, connectivity, None, agent_changed_at),
         check(Type::ContainerRuntime, runtime, health.runtime_changed_at.unwrap_or(instance.registered_at)),
     ];
-    // ECS has no check type for a proxy, and DAEMON is the closest.
+    // ECS has no instance health check type for a proxy, and `DAEMON` is the closest.
     let proxy = health.checks.proxy.map(ProxyFault::message);
     details.extend(health.proxy_changed_at.map(|at| check(Type::Daemon, proxy, at)));
     let overall =

@@ -238,7 +238,7 @@ fn progress(service: &Service, revision: DeploymentId, view: &State) -> pb::Daem
 }
 
 fn circuit_breaker(service: &Service, deployment: &ServiceDeployment) -> pb::DaemonCircuitBreaker {
-    // While the deployment runs, the threshold follows the number of hosts.
+    // While the deployment runs, the circuit breaker's threshold is computed from the current number of hosts.
     let current = service.settings.breaker.filter(|_| deployment.is_forward());
     let threshold = current.map(|it| it.threshold.of(service.desired_count)).or(deployment.threshold);
     let status = if has_tripped(deployment) { Monitor::Triggered } else { untriggered(deployment) };

@@ -21,7 +21,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
     let total = counts.total();
     let mut spec = service.spec.to_owned_message();
     if service.is_of_codedeploy() {
-        // CodeDeploy reports the deployment settings of such a service, so omit them here.
+        // CodeDeploy reports the deployment settings of a service that it controls, so omit them here.
         spec.load_balancers.iter_mut().for_each(|balancer| balancer.advanced_configuration = None);
         spec.deployment_configuration =
             spec.deployment_configuration.map(|own| pb::DeploymentConfiguration {

@@ -144,8 +144,8 @@ pub(crate) fn revision(
     }
 }
 
-/// Returns the target group assigned to a revision for each load balancer that alternates between two, or `None` if
-/// there is none.
+/// For each load balancer that alternates between two target groups, returns the group assigned to this revision.
+/// Returns `None` if the revision has no such load balancer.
 fn resolved(revision: &ServiceRevision) -> Option<pb::ResolvedConfiguration> {
     let pairs = revision.balancers().filter_map(|(balancer, own)| {
         let advanced = balancer.advanced_configuration.as_ref().filter(|_| !revision.groups.is_empty())?;
@@ -243,8 +243,8 @@ fn hook(service: &Service, run: &HookRun, view: &State) -> pb::DeploymentLifecyc
     }
 }
 
-/// Converts a stage to its API value. A stage that exists only for hooks is reported as the next one,
-/// `PRODUCTION_TRAFFIC_SHIFT`.
+/// Converts a deployment stage to its API value. A stage that exists only for lifecycle hooks is reported as the
+/// following stage, `PRODUCTION_TRAFFIC_SHIFT`.
 fn stage(stage: Stage) -> Option<pb::ServiceDeploymentLifecycleStage> {
     let known = pb::ServiceDeploymentLifecycleStage::from_aws_name(stage.as_str());
     known.or(Some(pb::ServiceDeploymentLifecycleStage::ProductionTrafficShift))

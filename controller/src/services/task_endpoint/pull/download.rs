@@ -1,7 +1,8 @@
 //! Sends blobs to agents, a limited number at a time.
 //!
-//! Only a download with a slot reads and buffers data. The others wait in order and get heartbeats. While any are waiting, a
-//! download ends after one slice, and its agent queues again for the rest. A large layer therefore cannot delay small ones.
+//! Only a download that holds a semaphore permit reads and buffers data. The others wait in order and get heartbeats.
+//! While any are waiting, a download ends after a limited part of its blob, and its agent queues again for the rest. A
+//! large layer therefore cannot delay small ones.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -35,7 +36,8 @@ where
 {
     let (sender, receiver) = mpsc::channel(1);
     let token = shutdown.token().clone();
-    // Run in a separate tokio task, so that the download slot can be released even while the agent is not reading.
+    // Run in a separate tokio task, so that the download's semaphore permit can be released even while the agent is not
+    // reading.
     shutdown.spawn("image download", OnError::Log, async move {
         let download = async {
             if let Err(status) = send(&open, &slots, &sender).await {
@@ -77,7 +79,7 @@ where
         }
         slice_bytes += bytes.len();
         if slice_bytes >= IMAGE_SLICE_BYTES {
-            // The semaphore is fair, so the slot goes to a waiting download if there is one.
+            // The semaphore is fair, so the permit goes to a waiting download if there is one.
             drop(slot);
             let Ok(again) = slots.try_acquire() else { return Ok(()) };
             (slot, slice_bytes) = (again, 0);
@@ -85,8 +87,8 @@ where
     }
 }
 
-/// Opens the blob and acquires a download slot. Holds no slot during a slow open, because a pull-through cache can take
-/// minutes to fetch a blob.
+/// Opens the blob and acquires a download permit. Holds no permit during a slow open, because a pull-through cache can
+/// take minutes to fetch a blob.
 async fn open_with_slot<'a, F>(
     open: &impl Fn() -> F,
     slots: &'a Semaphore,

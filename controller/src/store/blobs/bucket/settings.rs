@@ -14,8 +14,8 @@ use crate::store::blobs::StartError;
 /// The longest wait for the next bytes of a response. For an upload, it includes sending the part.
 const STALL: Duration = Duration::from_secs(60);
 
-/// How many times a failed S3 request is retried, within `RETRY_TIMEOUT`. After that, Berth's own client gets the
-/// error.
+/// How many times a failed S3 request is retried, within `RETRY_TIMEOUT`. After that, the error is passed on to the
+/// client that called Berth.
 const RETRIES: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 

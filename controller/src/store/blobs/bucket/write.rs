@@ -98,7 +98,7 @@ impl Parts<'_> {
     async fn send(&mut self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
         let mut sending = FuturesUnordered::new();
         while self.at < self.blob.size || !sending.is_empty() {
-            // An upload waits for a memory permit only while it holds none, so uploads cannot deadlock.
+            // An upload waits for a memory permit only while it holds no other permit, so uploads cannot deadlock.
             let memory = match sending.len() {
                 _ if self.at == self.blob.size => None,
                 0 => Some(self.memory().await?),

@@ -125,7 +125,8 @@ impl Simulation {
         }
     }
 
-    /// Returns an acknowledged event that is missing from some set of disks that the rule accepts for a read.
+    /// Returns an acknowledged event that a read could miss, because the completeness rule accepts a set of disks that
+    /// all lack it.
     fn lost(&self) -> Option<u64> {
         let disks: Vec<&Disk> = self.disks.values().collect();
         let majority = disks.len() / 2 + 1;

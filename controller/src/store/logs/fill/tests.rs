@@ -143,7 +143,7 @@ async fn an_interrupted_copy_resumes_and_respects_the_page_size() {
     let table = Table::of(1, &[(1, &old)]);
     let (mut rounds, mut largest) = (0, 0);
     loop {
-        // Reopen the disk in each round, as a restarted process would.
+        // Reopen the disk in each iteration, as a restarted process would.
         let new = opened(&dirs[1], None).await;
         if new.disk.mark().is_whole {
             let found = new.disk.read(pb::ReadLogEventsRequest { limit: 1, ..all() }).await.unwrap();

@@ -73,7 +73,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<Buildable> {
             Dockerfile::Path(if build.is_remote() { PathBuf::from(path) } else { build.context.join(path) });
     }
     secrets(scope, &mut build);
-    // As in Compose, another service that names the same `image` runs the image that this service builds.
+    // As in Compose, other services that name the same `image` also run the image built here.
     let runs_it = |(key, other): &(&str, &Value)| {
         *key == scope.key
             || (has_image && other["image"] == service["image"] && other["build"].is_null() && !pulls(other))
@@ -103,7 +103,7 @@ fn architectures(scope: &mut Scope<'_>) -> Vec<Architecture> {
             )),
         }
     }
-    // If the service sets `platform`, its tasks run only there, so build no other architecture.
+    // If the service sets `platform`, its tasks run only on that platform, so build no other architecture.
     let Ok(own) = Architecture::parse(&text(&scope.value["platform"])) else {
         return all.into_iter().collect();
     };

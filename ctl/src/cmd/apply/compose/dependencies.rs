@@ -1,4 +1,4 @@
-//! Maps Compose's `depends_on`: the start order of services and the conditions between them.
+//! Derives the start order of services, and the conditions that they wait for, from Compose's `depends_on`.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Maps Compose's `deploy`, `scale` and `restart`: how many tasks run, where, and what happens when one exits.
+//! Maps Compose's `deploy`, `scale` and `restart` to ECS service settings: how many tasks run, where, and what happens
+//! when one exits.
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
@@ -43,8 +44,8 @@ pub(super) fn map(scope: &mut Scope<'_>, wanted: &mut Wanted) {
     request.deployment_configuration = update(scope, wanted.is_one_shot);
 }
 
-/// Adds a note that lists the services without `restart` that may be jobs. Berth restarts them when they exit, whereas
-/// Compose would leave them stopped.
+/// Adds a note about services that have no `restart` and may be one-off jobs. Berth restarts them when they exit,
+/// whereas Compose would leave them stopped.
 pub(super) fn note_default_restart(scope: &mut Scope<'_>) {
     let services = scope.services();
     let unset = entries(services)

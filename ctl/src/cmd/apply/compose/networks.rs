@@ -1,5 +1,5 @@
-//! Maps Compose's `networks`, `network_mode` and `links`: each network becomes a security group, in which services have
-//! DNS aliases.
+//! Maps Compose's `networks`, `network_mode` and `links` to ECS networking. Each network becomes a security group, in
+//! which services have DNS aliases.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::{Scope, entries, items, text};
 /// `AwsVpcConfiguration.securityGroups`.
 const NETWORKS_PER_SERVICE: usize = 5;
 
-/// Maps a top-level network.
+/// Maps a top-level Compose network to a security group.
 pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
     let given = scope.value;
     let obeyed = ["name", "driver", "internal", "external", "attachable"];

@@ -9,13 +9,14 @@ use serde_json::Value;
 use super::super::manifest::{Exposed, Transport, Wanted, checksum};
 use super::{Scope, items, text};
 
-/// The maximum number of published ports, which is the controller's limit on the target groups of a service with
-/// network aliases.
+/// The maximum number of published ports per service. It equals the controller's limit on target groups for a service
+/// with network aliases.
 const PUBLISHED: usize = 250;
 /// The range from which a published port is chosen when the file specifies none. It is below Linux's ephemeral ports.
 const CHOSEN: std::ops::Range<u16> = 20_000..32_000;
 
-/// Maps a service's `ports` and `expose`. `others` are the services mapped so far.
+/// Maps a service's `ports` and `expose` to port mappings and published ports. `others` are the services converted so
+/// far.
 pub(super) fn map(
     scope: &mut Scope<'_>,
     mode: ecs::NetworkMode,

@@ -13,8 +13,8 @@ use super::{Scope, entries, items, text};
 
 /// The prefix of the label that makes a volume of a task definition persistent.
 const PERSISTENT: &str = "berth.volume.";
-/// The label that lists the volumes whose names lack the project prefix. Every service has the label, so it outlives
-/// any single mount.
+/// The label that lists the volumes whose names lack the project prefix. Every service has the label, so the list
+/// survives the removal of any single mount.
 const BARE: &str = "berth-compose.bare-volumes";
 /// System paths that exist on every host and hold no application data, so mounting them does not bind a task to a host.
 const SYSTEM_PATHS: [&str; 13] = [
@@ -40,7 +40,7 @@ struct Mount<'a> {
     is_read_only: bool,
 }
 
-/// Returns the keys of the volumes that a deployed task definition names without the project prefix.
+/// Returns the Compose keys of the volumes whose names lack the project prefix in a deployed task definition.
 pub(in crate::cmd::apply) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
     match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE)) {
         Some(keys) => keys.split_whitespace().map(str::to_owned).collect(),

@@ -56,7 +56,7 @@ pub(super) fn is_busy(stack: &pb::Stack) -> bool {
 
 impl Wanted {
     /// Creates the desired stack, with a checksum output. `beside` describes settings that are deployed outside the
-    /// template, and is included so that changing them counts as a change.
+    /// template. It is included in the checksum, so that changing those settings counts as a change.
     pub(super) fn new(
         name: String,
         mut template: Value,

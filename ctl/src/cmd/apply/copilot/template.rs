@@ -52,7 +52,7 @@ pub(crate) struct Workload {
     pub(crate) builds: Vec<Build>,
     /// Which of the environment's two load balancers the workload uses, if any.
     pub(crate) side: Option<Side>,
-    /// The stack parameters that each need a free listener rule priority, with the first priority of the range to
+    /// The stack parameters that need a free listener rule priority. Each comes with the first priority of the range to
     /// choose from.
     pub(crate) priorities: Vec<(String, u32)>,
     /// With auto scaling, the bounds of the parameter `DesiredCount`.

@@ -18,8 +18,8 @@ const DEREGISTRATION_DELAY_S: &str = "10";
 /// The target group that a port needs.
 pub(super) struct Group<'a> {
     pub(super) port: &'a Exposed,
-    /// The two candidate names. A target group's protocol and target type are immutable, so changing them creates a
-    /// group under the other name.
+    /// The target group's two possible names. A group's protocol and target type are immutable, so changing them
+    /// creates a new group under the other name.
     names: [String; 2],
     container: &'a str,
     protocol: &'static str,

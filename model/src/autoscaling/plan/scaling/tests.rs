@@ -22,7 +22,7 @@ const GROUP: &str = "hosts";
 /// How long a machine takes to join.
 const BOOT: Duration = Duration::from_secs(200);
 
-/// A simulated group whose machines share a load, together with a custom metric.
+/// A simulated Auto Scaling group whose machines share a load. It also simulates a custom metric.
 struct Fleet {
     log: fixture::Machine,
     samples: Vec<Sample>,
@@ -242,7 +242,8 @@ fn simple(adjustment: i32) -> pb::PutScalingPolicyRequest {
     }
 }
 
-/// Returns a step policy that adds one machine above the threshold, and three from 20 above the threshold.
+/// Returns a step policy that adds one machine if the metric exceeds the threshold, and three machines if it does so by
+/// 20 or more.
 fn stepwise() -> pb::PutScalingPolicyRequest {
     let step = |lower, upper, adjustment| application::StepAdjustment {
         metric_interval_lower_bound: Some(lower),

@@ -14,10 +14,10 @@ use crate::ecs::limits::ATTRIBUTES_PER_INSTANCE;
 use crate::ecs::view::name;
 use crate::state::State;
 
-/// Source: EC2 user guide, "Tag restrictions".
+/// The maximum lengths of a tag's key and value. Source: EC2 user guide, "Tag restrictions".
 const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
-/// Source: ECS API, `Attribute`.
+/// The length limit for container instance attributes. Source: ECS API, `Attribute`.
 const ATTRIBUTE_LENGTH: usize = 128;
 /// Prefixes of the attributes that only the agent and the machine's Auto Scaling group may set.
 const RESERVED: [&str; 4] = ["ecs.", "com.amazonaws.", "berth.isolation.", "berth.capacity-provider"];

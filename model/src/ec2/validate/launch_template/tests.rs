@@ -112,7 +112,7 @@ fn store(world: &mut World, group: Group) {
     world.apply(autoscaling::Command::PutGroup(Box::new(group)).into());
 }
 
-/// Returns the machine shapes and the image that an Auto Scaling group launches with this template data.
+/// Returns the machine types and the image that an Auto Scaling group launches with this template data.
 fn launched(data: Data, overrides: &[&str]) -> Result<String, String> {
     let mut world = World::new();
     let id = put(&mut world, "web", "", data).map_err(|error| error.message)?;

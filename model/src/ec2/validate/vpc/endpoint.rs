@@ -37,7 +37,7 @@ pub fn service<'a>(name: &'a str, view: &State) -> Result<&'a str, ApiError> {
     })
 }
 
-/// The id of the prefix list of a service name.
+/// Returns the id of the prefix list for an endpoint service name.
 pub fn prefix_list_id(service_name: &str) -> String {
     format!("pl-{:08x}", fnv128(service_name.as_bytes()) & 0xffff_ffff)
 }

@@ -9,7 +9,7 @@ use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{KeyPair, Resource};
 use crate::validate::{Admission, Decided};
 
-/// Source: EC2 API, `ImportKeyPair`.
+/// The maximum length of a key pair's name. Source: EC2 API, `ImportKeyPair`.
 const NAME_LENGTH: usize = 255;
 /// The maximum size of an imported public key: enough for a 4,096-bit RSA key and a comment.
 const KEY_BYTES: usize = 2_048;

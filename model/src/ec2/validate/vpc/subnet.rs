@@ -38,8 +38,8 @@ pub fn create(
     add(subnet, "", catalog)
 }
 
-/// Validates `CreateDefaultSubnet`. Every listed zone already has a default subnet, so this only succeeds for a zone
-/// letter that is not listed.
+/// Validates `CreateDefaultSubnet`. Every zone that the API lists already has a default subnet, so the request only
+/// succeeds for an unlisted zone letter (the `a` of `us-east-1a`).
 pub fn create_default(
     request: &pb::CreateDefaultSubnetRequest,
     catalog: &Catalog<'_>,

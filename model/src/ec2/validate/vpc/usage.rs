@@ -1,4 +1,4 @@
-//! Checks the subnets and security groups that other services' requests name.
+//! Checks the subnets and security groups named in the requests of other services.
 
 use std::collections::BTreeSet;
 

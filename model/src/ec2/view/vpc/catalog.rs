@@ -27,8 +27,8 @@ pub struct Catalog<'a> {
 // === impl Catalog ===
 
 impl<'a> Catalog<'a> {
-    /// Builds the catalog. `level` is the installation's feature level, which matters because older controllers cannot
-    /// place tasks in spare subnets (the default subnets of zone letters without a zone).
+    /// Builds the catalog. `level` is the installation's feature level. It matters because older controller versions
+    /// cannot place tasks in spare subnets (the default subnets of zone letters without a zone).
     pub fn new(view: &'a State, drivers: &Drivers, level: u32) -> Self {
         let mut catalog = Self { view, zones: Zones::new(view, drivers), unstored: default_resources(view) };
         let stored = view.vpcs().all::<Subnet>().filter(|(_, subnet)| subnet.cidr.is_none());

@@ -1,8 +1,8 @@
 //! Evaluates a predicate against a container instance.
 //!
-//! A missing subject equals nothing: it satisfies only `!=`, `not_in`, `!~` and `not_exists`. A subject with several
-//! values (the groups of the tasks on an instance) satisfies a condition if any value does, and a negated condition if
-//! no value satisfies the positive form.
+//! A subject is the property that a predicate tests. A missing subject equals nothing: it satisfies only `!=`,
+//! `not_in`, `!~` and `not_exists`. A subject may have several values (the groups of the tasks on an instance). It then
+//! satisfies a condition if any value does, and a negated condition if no value satisfies the positive form.
 
 use super::value::{compare_versions, compare_words, version};
 use super::{Comparison, Condition, Instance, Predicate, Subject, Value};

@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
     }
 
     fn operator(&mut self) -> Result<Operator, ParseError> {
-        /// The symbolic operators. A symbol comes before any shorter symbol that is its prefix.
+        /// The symbolic operators. If one symbol is a prefix of another, the longer symbol is listed first.
         const SYMBOLS: [(&str, Operator); 10] = [
             ("==", Operator::Compares(Comparison::Equal)),
             ("!=", Operator::Compares(Comparison::NotEqual)),

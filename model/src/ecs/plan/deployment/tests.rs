@@ -4,7 +4,8 @@ use proptest::prelude::*;
 
 use super::{Counts, Starts, Stops};
 
-/// Returns the counts of a service that has no tasks yet, with this desired count, floor and ceiling.
+/// Returns the counts of a service that has no tasks yet, with this desired count, minimum (floor) and maximum
+/// (ceiling).
 fn counts(desired: u32, floor: u32, ceiling: u32) -> Counts {
     Counts { desired, floor, ceiling, ..Counts::default() }
 }

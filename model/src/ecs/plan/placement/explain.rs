@@ -57,7 +57,7 @@ impl Refusals {
         Self { provider: provider.map(str::to_owned), ..self }
     }
 
-    /// Returns the searched scope for use in messages: `cluster`, or `capacity provider NAME`.
+    /// Returns a description of the searched instances for use in messages: `cluster`, or `capacity provider NAME`.
     pub fn scope(&self) -> String {
         self.provider
             .as_ref()
@@ -307,8 +307,8 @@ impl Reason {
         }
     }
 
-    /// Ranks how hard the rejection reason is to resolve. From low to high, it takes: waiting or a stopped task, an
-    /// operator, another host.
+    /// Ranks how hard the rejection reason is to resolve. Reasons that end with time or when a task stops rank lowest.
+    /// Next come those that need an operator, and then those that need another host.
     fn gravity(&self) -> u8 {
         match self {
             Self::DistinctInstance | Self::Full(_) | Self::Short(_) | Self::AwaitsDaemon(_) => 0,
@@ -316,7 +316,8 @@ impl Reason {
             Self::Disconnected | Self::Impaired(_) => 2,
             Self::NotActive(_) => 3,
             Self::Missing => 4,
-            // Ranks other hosts last, so that the volume's own host is the closest match whatever its state.
+            // Rank the hosts without the volume last, so that the volume's own host is the closest match whatever its
+            // state.
             Self::Volume(_, Obstacle::Elsewhere(_)) => 5,
             Self::Volume(..) => 0,
         }

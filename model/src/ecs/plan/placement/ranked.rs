@@ -16,7 +16,7 @@ const KEPT: &str = "reserved for a queued task";
 pub(super) struct Ranked<'a> {
     pub(super) needs: Requirements,
     pub(super) ranking: Ranking<'a>,
-    /// The ranking cell that each candidate instance belongs to, by candidate index.
+    /// The cell (leaf of the ranking tree) that each candidate instance belongs to, by candidate index.
     pub(super) cells: Vec<CellId>,
     /// The number of rejected candidate instances, keyed by their first rejection reason.
     refused: BTreeMap<String, u32>,

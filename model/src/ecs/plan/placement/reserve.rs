@@ -4,9 +4,9 @@
 //! already used. Other tasks then cannot take that capacity while the old daemon task stops or before the first one is
 //! placed.
 //!
-//! If the daemon has never had a task on an instance and could start one now, tasks of other services wait for it,
-//! which takes one pass of its planner. Where a critical managed daemon is not running, all non-daemon tasks wait for
-//! it.
+//! If the daemon has never had a task on an instance and could start one now, tasks of other services wait for the
+//! daemon. The wait lasts one pass of the daemon's planner. On an instance where a critical managed daemon is not
+//! running, all non-daemon tasks wait for that daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,7 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let Some(definition) = view.task_definition(&primary.task_definition) else { return };
     let needs = definition.facts.requirements();
     let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
-    // A halted deployment starts no tasks, so waiting for it would never end.
+    // A halted deployment starts no tasks, so other tasks would wait for this daemon for ever.
     let is_coming = !primary.trouble.halted;
     let mut on: BTreeMap<InstanceId, Here> = BTreeMap::new();
     for task in view.tasks_of(&daemon.key) {

@@ -72,8 +72,8 @@ fn case(dice: &mut Dice) -> Case {
         definition.facts.containers[0].gpus = if dice.percent(15) { 1 + dice.small(2) } else { 0 };
         definition
     });
-    // Both definitions use one placer, which has one set of facts, so the second may differ only in its resource
-    // requirements.
+    // Both task definitions share one placer, which takes its required attributes and architecture from one definition.
+    // So the second may differ only in its resource requirements.
     let first = definitions[0].facts.clone();
     definitions[1].facts.required_attributes = first.required_attributes;
     definitions[1].facts.cpu_architecture = first.cpu_architecture;

@@ -1,4 +1,4 @@
-//! Reserves instances for a queued task that other tasks have been overtaking for too long. Such a reservation is
+//! Reserves instances for a queued task when other tasks have been overtaking it for too long. Such a reservation is
 //! called a claim.
 
 use std::collections::BTreeSet;
@@ -10,8 +10,8 @@ use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::task::Task;
 
-/// Returns the instances reserved for a queued task. Empty if the task has no claim, or if no instance could ever fit
-/// it.
+/// Returns the instances reserved for a queued task. Empty if the task has no claim (reservation), or if it could never
+/// fit on any instance.
 pub(super) fn kept<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) -> BTreeSet<InstanceId> {
     let Some(claimed_at) = claimed_at(task) else { return BTreeSet::new() };
     let nearest = kinds.nearest(task);
@@ -19,7 +19,7 @@ pub(super) fn kept<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) ->
     nearest.iter().copied().take(extent(now.since(claimed_at)).min(most)).collect()
 }
 
-/// Returns whether an overtaken task is eligible for a claim: it has waited for `PATIENCE`, and would fit once
+/// Returns whether instances may be reserved for an overtaken task: it has waited for `PATIENCE`, and would fit once
 /// standalone tasks end.
 pub(super) fn is_due<'a>(task: &'a Task, now: Timestamp, kinds: &mut Kinds<'a>) -> bool {
     claimed_at(task).is_none() && now.since(task.created_at) >= PATIENCE && !kinds.nearest(task).is_empty()
@@ -29,7 +29,7 @@ pub(super) fn claimed_at(task: &Task) -> Option<Timestamp> {
     task.scheduling.queue.and_then(|queue| queue.claimed_at)
 }
 
-/// Returns the number of instances to reserve for a claim of this age.
+/// Returns the number of instances to reserve for a queued task, given the age of its reservation.
 fn extent(age: Duration) -> usize {
     let doublings = (1 + age.as_secs() / PATIENCE.as_secs()).ilog2();
     1_usize.checked_shl(doublings).unwrap_or(usize::MAX)

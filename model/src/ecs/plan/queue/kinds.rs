@@ -20,8 +20,8 @@ pub(super) struct Kinds<'a> {
     kept: BTreeSet<InstanceId>,
     /// The requirements, instance and group of each task placed so far. Replayed into placers that are created later.
     placed: Vec<(&'a Requirements, InstanceId, &'a str)>,
-    /// The kinds, keyed by task definition and group. The other properties of a kind have no ordering, so they are
-    /// searched linearly.
+    /// The kinds of queued task, keyed by task definition and group. Kinds with the same key are searched linearly,
+    /// because their other properties have no ordering.
     known: BTreeMap<(&'a TaskDefinitionKey, &'a str), Vec<Kind<'a>>>,
 }
 

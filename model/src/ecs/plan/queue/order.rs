@@ -21,9 +21,11 @@ type Party<'a> = (Option<&'a str>, &'a str);
 
 /// The queued tasks of a cluster, yielded in scheduling order.
 pub(super) struct Line<'a> {
-    /// The queued tasks by class and party, oldest first. No inner map is empty.
+    /// The queued tasks, oldest first, grouped by class (priority and reservation) and by party (`startedBy` and
+    /// group). No inner map is empty.
     waiting: BTreeMap<Class, BTreeMap<Party<'a>, Oldest<'a>>>,
-    /// The share of the cluster's resources that each party's standalone tasks hold, in millionths.
+    /// The share of the cluster's resources held by the standalone tasks of each party (`startedBy` and group), in
+    /// millionths.
     shares: BTreeMap<Party<'a>, u64>,
     total: Requirements,
 }
@@ -78,7 +80,7 @@ impl<'a> Line<'a> {
         Some(task)
     }
 
-    /// Adds a task that was just placed to its party's share of the cluster.
+    /// Adds a task that was just placed to the cluster share of its party (`startedBy` and group).
     pub(super) fn count(&mut self, task: &'a Task) {
         self.add(party(task), &task.needs);
     }
@@ -89,7 +91,7 @@ impl<'a> Line<'a> {
         let memory = share(held.memory_mib, self.total.memory_mib);
         let gpus = share(held.gpus, self.total.gpus);
         let disk = share(held.disk_mib, self.total.disk_mib);
-        // Count at least 1, so that parties whose tasks need no resources also take turns.
+        // Count at least 1, so that each party (`startedBy` and group) takes turns even if its tasks need no resources.
         *self.shares.entry(party).or_default() += cpu.max(memory).max(gpus).max(disk).max(1);
     }
 }

@@ -11,19 +11,19 @@ use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
 use crate::ecs::view::launch::is_in_pool;
 
-/// The minimum difference in task count between source and destination that justifies a move. A difference of one would
-/// only be reversed.
+/// The minimum difference in task count between source and destination that justifies a move. With a difference of one,
+/// a move would only swap the two counts.
 const WORTH: u64 = 2;
 
 /// A service's task counts per zone, instance or other spread field.
 pub(super) struct Spread<'a> {
     view: &'a State,
-    /// One level for each leading spread strategy, up to the first strategy of another type.
+    /// The task counts for each of the service's spread strategies, up to its first strategy of another type.
     levels: Vec<Level<'a>>,
 }
 
-/// A cache of facts about a cluster's instances, shared between services so that the instances are not scanned for each
-/// service.
+/// A cache of information about a cluster's instances. Services share it, so that the instances are not scanned for
+/// each service.
 #[derive(Default)]
 pub(super) struct Hosts<'a> {
     places: BTreeMap<Choice, BTreeSet<Place<'a>>>,
@@ -39,7 +39,7 @@ type Choice = (bool, Option<String>, Option<String>);
 struct Level<'a> {
     field: &'a SpreadField,
     counts: BTreeMap<Place<'a>, u64>,
-    /// Whether some zone, instance or other attribute value could accept tasks but had none when they were counted.
+    /// Whether some zone, instance or other attribute value can accept tasks, but had no tasks at the time of counting.
     has_empty: bool,
 }
 
@@ -60,8 +60,8 @@ impl<'a> Hosts<'a> {
         })
     }
 
-    /// Returns the attribute values (or instances) for `level` in which an instance of the capacity provider `pool`
-    /// accepts tasks.
+    /// Returns the attribute values (or instances) of the spread strategy `level` where tasks can be placed. Only
+    /// instances of the capacity provider `pool` are considered.
     fn places(
         &mut self,
         view: &'a State,

@@ -47,8 +47,8 @@ impl Round<'_, '_> {
         rings.map_or(Verdict::Fine, |alarm| Verdict::Rings(alarm.name.clone()))
     }
 
-    /// Returns the end of the alarm bake time, for which an otherwise finished deployment waits so that its alarms can
-    /// detect a problem.
+    /// Returns the end of the alarm bake time. An otherwise finished deployment waits until then, so that its alarms
+    /// can detect a problem.
     pub(super) fn baking_until(&self, census: &Census<'_>) -> Option<Timestamp> {
         // Deployments that shift traffic have their own `BakeTime` stage instead.
         let is_watched = self.shifting().is_none() && self.record().is_some_and(|record| record.is_forward());

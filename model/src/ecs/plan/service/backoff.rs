@@ -1,8 +1,8 @@
 //! Computes the backoff before crashed tasks are replaced.
 //!
-//! The first crash is replaced at once. The delay then doubles with each further round of crashes, up to a cap. ECS
-//! backs off only for tasks that never reached RUNNING; Berth also backs off for tasks that keep crashing shortly after
-//! they start.
+//! The first crashed task is replaced at once. The delay then doubles with each further round of crashes, up to a cap.
+//! Tasks that fail together count as one round. ECS backs off only for tasks that never reached RUNNING; Berth also
+//! backs off for tasks that keep crashing shortly after they start.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::core::time::Timestamp;
 use crate::ecs::service::Deployment;
 use crate::plan::Policy;
 
-/// The number of rounds of crashes from which a service event reports the crash loop.
+/// A service event reports a crash loop after this many consecutive crashes. Tasks that fail together count once.
 pub(super) const NOTABLE_CRASHES: u32 = 3;
 
 /// Returns the earliest time at which crashed tasks may be replaced, or `None` if there is no backoff.

@@ -24,12 +24,12 @@ pub(super) struct Census<'a> {
     /// The tasks that still have desired status RUNNING although their deployment has ended, including those on lost
     /// instances.
     pub(super) orphans: Vec<TaskId>,
-    /// The number of PENDING and RUNNING tasks on connected instances that should stop.
+    /// The number of tasks that should stop, but are still PENDING or RUNNING on connected instances.
     leaving: u32,
     /// The deployments that still have a task that has not stopped.
     pub(super) deployments: BTreeSet<DeploymentId>,
-    /// The number of tasks of the primary deployment that failed at or after its last counted crash. The crash backoff
-    /// delays only this many replacements; other tasks start at once.
+    /// The number of tasks of the primary deployment that failed at or after the deployment's last counted crash. The
+    /// crash backoff delays only this many replacements; other tasks start at once.
     pub(super) crashed: u32,
     /// When every RUNNING task will have been running for at least `STABLE_RUN`.
     pub(super) stable_at: Option<Timestamp>,
@@ -232,8 +232,8 @@ impl Present<'_> {
         }
     }
 
-    /// Returns whether the task's status can be trusted for scale-in. It cannot just after its instance has
-    /// reconnected, when the task may have died unnoticed.
+    /// Returns whether the task's status can be trusted for scale-in. The status is not trusted just after the instance
+    /// has reconnected, because the task may have died unnoticed.
     pub(super) fn is_settled(&self) -> bool {
         !self.is_settling
     }
@@ -241,7 +241,7 @@ impl Present<'_> {
 
 /// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
 fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
-    // Few tasks are replacements, so filter on that first to avoid instance lookups for the rest.
+    // Few tasks are replacements, so select those first to avoid instance lookups for the other tasks.
     let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
     let there = successors.filter(|(task, _)| {
         task.desired == DesiredStatus::Running && !task.is_stopped() && view.is_reachable(task)
@@ -256,7 +256,7 @@ fn occupies(task: &Task) -> bool {
 }
 
 /// Returns whether a stopped task crashed or failed its health checks in the primary deployment's latest round of
-/// crashes.
+/// crashes. Tasks that fail together count as one round.
 pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deployment) -> bool {
     if is_failure_of_last_round(task, primary) {
         return true;
@@ -268,7 +268,8 @@ pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deploy
     primary.last_crash_at.is_some() && ended_at >= primary.last_crash_at
 }
 
-/// Returns whether the task was marked unhealthy in the primary deployment's latest round of failures.
+/// Returns whether the task was marked unhealthy in the primary deployment's latest round of failures. Tasks that fail
+/// together count as one round.
 fn is_failure_of_last_round(task: &Task, primary: &Deployment) -> bool {
     task.deployment() == Some(primary.id)
         && task.unhealthy_at.is_some()

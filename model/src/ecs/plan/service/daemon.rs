@@ -42,7 +42,7 @@ use crate::state::State;
 
 /// What happens to the deployment once every matching instance runs its daemon task.
 pub(super) enum End {
-    /// The deployment is the rollout's target, so it completes. The step, if any, ends the service deployment.
+    /// The deployment completes, because it is the one being rolled out. The step, if any, ends the service deployment.
     Reached(Option<RolloutStep>),
     /// The deployment does not complete yet, because a lifecycle hook has not finished or the bake time has not
     /// elapsed.
@@ -105,7 +105,8 @@ struct Survey {
     is_leaving: bool,
     /// The deployments that still have a task that has not stopped.
     deployments: BTreeSet<DeploymentId>,
-    /// The instances whose daemon task failed in the latest round of crashes. The crash backoff applies to these.
+    /// The instances whose daemon task was among the latest tasks to fail together. The crash backoff applies to these
+    /// instances.
     crashed: BTreeSet<InstanceId>,
 }
 
@@ -358,7 +359,7 @@ impl<'a> Round<'a> {
 // === impl Survey ===
 
 impl Survey {
-    /// Adds a matching instance and its daemon tasks to the survey.
+    /// Classifies a matching instance and its daemon tasks by the action that they need.
     fn add(&mut self, id: InstanceId, here: &Here<'_>) {
         let is_healthy = |(_, fitness): &&(&Task, Fitness)| *fitness == Fitness::Healthy;
         let healthy = here.current.iter().chain(&here.old).find(is_healthy);

@@ -54,8 +54,8 @@ pub(super) fn alarm(name: &str) -> String {
     format!("alarm detected: {name} is in the state ALARM.")
 }
 
-/// Returns the service event that warns that a deployment ignores its alarms. Without it, users would assume that the
-/// alarms protect them.
+/// Returns the service event with the warning that a deployment ignores its alarms. Without the warning, users would
+/// assume that the alarms protect the deployment.
 pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
     format!(
         "(service {}) (deployment {deployment}) is ignoring its alarms: {alarm} was in the state ALARM when \
@@ -164,7 +164,7 @@ pub(super) fn scaling_reason(deployment: DeploymentId) -> String {
 pub(super) const UNHEALTHY_REASON: &str = "Task failed container health checks";
 
 /// Returns whether `event` should be recorded. It is a duplicate if an equivalent event was recorded within
-/// `REPEATED_AFTER`, and since the deployment began or the service was last steady.
+/// `REPEATED_AFTER`. Only events since the deployment began or the service was last steady are compared.
 ///
 /// A repeat of the newest event is always a duplicate: `apply` would drop it, so the planner would propose it for ever.
 pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, event: &str) -> bool {

@@ -1,7 +1,9 @@
-//! Services whose tasks must not overlap with their replacements: writers of persistent volumes, and `atMostOne`.
+//! Plans services whose tasks must not overlap with their replacements: services that write to persistent volumes, and
+//! services with `atMostOne`.
 //!
-//! Their deployment percentages do not apply. Old tasks stop first, and nothing starts until they are observed to have
-//! stopped or their host's lease has expired. A replacement that needs a new instance waits for it while the old task runs.
+//! Their deployment percentages do not apply. Old tasks stop first. Nothing starts until they are observed to have
+//! stopped, or their host's lease has expired. If a replacement needs a new instance, the old task keeps running until
+//! that instance is available.
 
 use super::census::{Census, Part, Present};
 use super::place::Shortfall;
@@ -48,8 +50,8 @@ impl<'a> Round<'a, '_> {
         is_waiting
     }
 
-    /// Returns whether a task on a lost instance still blocks its replacement. Without `atMostOne`, the task's
-    /// persistent volume decides that.
+    /// Returns whether a task on a lost instance still blocks its replacement. Always false without `atMostOne`,
+    /// because the task's persistent volume then decides whether a replacement can start.
     fn awaits_lost(&mut self, task: &Task, texts: &mut Vec<NewEvent>) -> bool {
         let service = self.service;
         if !service.settings.at_most_one {

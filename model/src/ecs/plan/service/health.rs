@@ -1,5 +1,4 @@
-//! Decides whether a service task counts as healthy, and when that result will change through the passage of time
-//! alone.
+//! Decides whether a service task counts as healthy, and when the result will change even without a new report.
 
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ pub(super) enum Fitness {
 pub(super) struct Examination<'a> {
     pub(super) now: Timestamp,
     pub(super) policy: &'a Policy,
-    /// The health check grace period: how long after a task's start failed health checks are ignored.
+    /// The health check grace period: the time after a task's start during which failed health checks are ignored.
     pub(super) grace: Duration,
     /// The tasks' service. If it has load balancers, their health checks must pass as well.
     pub(super) service: &'a Service,

@@ -1,8 +1,8 @@
 //! Places a deployment's tasks on the instances of their capacity providers.
 //!
-//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`Supply`]). It counts as a
-//! pending task of the deployment. The service's own planner places it before any new task, and stops it at its
-//! deadline.
+//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`Supply`]). The waiting task
+//! counts as a pending task of the deployment. The service's own planner places it before any new task, and stops it if
+//! its deadline passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,7 +131,8 @@ impl<'a> Round<'a, '_> {
         waiting.sort_by_key(|task| task.created_at);
         waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
         let mut division = Division::new(self.launching().strategy, census.current());
-        // Tasks of the same capacity provider are cloned from one template, so that they share its allocations.
+        // Tasks of the same capacity provider are cloned from one template, so that they share the template's heap
+        // allocations.
         let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
         for _ in 0..count {
             let provider = division.add();

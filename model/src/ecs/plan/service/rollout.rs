@@ -68,8 +68,8 @@ impl Round<'_, '_> {
         })
     }
 
-    /// Returns whether old tasks keep running unless they block new ones, because a `PostScaleUp` hook or a traffic
-    /// shift has yet to validate their replacements.
+    /// Returns whether old tasks are kept running because a `PostScaleUp` hook or a traffic shift has yet to validate
+    /// their replacements. Even then, old tasks stop if they block new ones.
     pub(super) fn spares_old(&self) -> bool {
         let has_hooks = || self.service.settings.hooks_at(Stage::PostScaleUp).next().is_some();
         let is_on_its_way = |record: &ServiceDeployment| record.is_forward() && record.stage < Stage::CleanUp;
@@ -99,7 +99,7 @@ impl Round<'_, '_> {
             && record.stage == Stage::CleanUp
             && record.stop_requested != Some(StopKind::RollBack)
         {
-            // The previous revision is stopping: only an explicit rollback brings it back.
+            // The previous revision's tasks are stopping, and only an explicit rollback returns to that revision.
             return false;
         }
         match record.stop_requested {
@@ -140,8 +140,8 @@ impl Round<'_, '_> {
     }
 
     /// Marks a rollback as failed if it cannot succeed, or if its task failures reach the circuit breaker's threshold.
-    /// Returns whether it failed. The scheduler keeps starting its tasks regardless, because there is no better
-    /// revision to run.
+    /// Returns whether the rollback failed. The scheduler keeps starting the rollback's tasks regardless, because there
+    /// is no better revision to run.
     fn plan_way_back(&mut self, back: &Rollback, census: &Census<'_>) -> bool {
         let (service, target) = (self.service, self.target);
         let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
@@ -280,8 +280,8 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Returns whether the target deployment has no tasks, and they would not fit even on an empty instance. This
-    /// requires at least one instance, and allows `PATIENCE` for more to join.
+    /// Returns whether the target deployment has no tasks, and a task would not fit even on an empty instance. The
+    /// result is only true if the cluster has at least one instance, and more instances have had `PATIENCE` to join.
     fn fits_nowhere(&self, census: &Census<'_>) -> bool {
         let is_due = self.now.since(self.target.created_at) >= PATIENCE;
         let is_missing = self.service.desired_count > 0
@@ -336,8 +336,8 @@ fn newly_unhealthy(census: &Census<'_>) -> Vec<TaskId> {
     unhealthy.map(|present| present.task.id).collect()
 }
 
-/// Returns whether a task started after the last failure has become healthy. In a crash loop, the task must also have
-/// run for `STABLE_RUN`.
+/// Returns whether a task that started after the last failure has become healthy. In a crash loop, the task must also
+/// have run for `STABLE_RUN`.
 fn has_recovered(census: &Census<'_>, record: &ServiceDeployment, round: &Round<'_, '_>) -> bool {
     let in_loop = round.target.crashes >= 2;
     let is_proof = |task: &crate::ecs::task::Task| {

@@ -1,8 +1,8 @@
 //! Keeps listener rules pointed at the target group that has the tasks of a service.
 //!
-//! A service with two target groups runs in one of them at a time. Every rule that forwards to either follows it, whether
-//! or not the service names the rule. Target groups that also have other targets are the exception: there, only the named
-//! rules move, and only during a deployment.
+//! A service with two target groups runs in one of them at a time. Every rule that forwards to either group is pointed
+//! at the group in use, whether or not the service names the rule. The exception is target groups that also have other
+//! targets. For those, only the rules that the service names are changed, and only during a deployment.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -85,8 +85,8 @@ impl Round<'_, '_> {
         (present(1 - own).next().is_none() || healthy(own) >= healthy(1 - own).max(1)).then_some(own)
     }
 
-    /// Returns the index of the pair's only target group with targets, provided that all targets are tasks of this
-    /// service.
+    /// If exactly one target group of the pair has targets, and they are all tasks of this service, returns that
+    /// group's index.
     pub(super) fn only_occupied(&self, pair: &Pair<'_>) -> Option<usize> {
         self.occupied(pair).filter(|_| !self.is_shared(pair))
     }

@@ -30,8 +30,8 @@ use crate::state::State;
 /// tasks to stop.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// The maximum time for which tasks of interrupted deployments are kept to make up for healthy tasks that the previous
-/// revision lacks.
+/// Tasks of interrupted deployments are kept while the previous revision has too few healthy tasks. This is the maximum
+/// time for which they are kept.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// The kind of traffic that a listener rule carries.
@@ -160,8 +160,8 @@ impl Round<'_, '_> {
         true
     }
 
-    /// Returns the index of the target group that had all traffic before the previous deployment, if that deployment
-    /// was interrupted at exactly this `share`.
+    /// Returns the index of the target group that had all traffic before the previous deployment began. Returns `None`
+    /// unless that deployment was interrupted at exactly this `share` of the traffic.
     fn interrupted(&self, groups: [&str; 2], share: u32) -> Option<usize> {
         let last = self.service.records.deployments.iter().rev().nth(1)?;
         last.shift.before?;
@@ -233,9 +233,9 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Stops the tasks that belong to neither the serving deployment nor the target deployment, except those that make
-    /// up for healthy tasks that the serving deployment lacks. Returns whether it planned any stops, or `None` once no
-    /// such tasks remain.
+    /// Stops the leftover tasks of deployments other than the serving and the target deployment. If the serving
+    /// deployment has too few healthy tasks, some leftover tasks are kept to make up the difference. Returns whether
+    /// any stops were planned, or `None` once no leftover tasks remain.
     fn clear(&mut self, record: &ServiceDeployment) -> Option<bool> {
         let staying = [Some(record.target), record.shift.before];
         let others = self.view.tasks_of(&self.service.key).filter(|task| {
@@ -354,7 +354,7 @@ impl Round<'_, '_> {
     pub(super) fn give_back(&mut self, to: DeploymentId, advance: AdvanceService) {
         let mut weights = Weights::new(self.view);
         let is_running = self.keeps_old() && self.before().is_some_and(|before| before.id == to);
-        // The pairs are those of the new revision: the previous one may have had a single target group.
+        // Use the new revision's target group pairs, because the previous revision may have had only one target group.
         let failed = self.revision(self.target.id).filter(|_| is_running);
         for (balancer, own) in failed.into_iter().flat_map(ServiceRevision::balancers) {
             let Some(pair) = pair(balancer) else { continue };

@@ -122,8 +122,7 @@ fn membership(service: &Service, deployment: &Deployment) -> Option<Membership> 
     Membership::of(spec.network_configuration.as_ref())
 }
 
-/// Returns the service settings that are copied to a task to be shown in API responses, or `None` if all have their
-/// defaults.
+/// Returns the service settings that a task copies only for API responses, or `None` if they all have their defaults.
 fn spec(service: &Service, deployment: &Deployment, definition: &TaskDefinition) -> Option<Wire<pb::Task>> {
     let of_service = service.launch_spec(deployment.id);
     let mut spec = if fargate::is_of(of_service) {

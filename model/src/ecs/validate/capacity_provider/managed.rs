@@ -97,7 +97,8 @@ pub(super) fn put_group(
         .extend((repair == pb::AutoRepairActionsStatus::Disabled).then(|| "ReplaceUnhealthy".to_owned()));
     let template = settings.instance_launch_template.unwrap_or_default();
     let subnets = template.network_configuration.unwrap_or_default().subnets;
-    // As with tasks, a subnet that Berth did not create has no known availability zone, so the default zones apply.
+    // A subnet that Berth did not create has no known availability zone, so the default zones apply, as they do for
+    // tasks.
     match usage::zones(&Vec::from_iter(subnets.iter().map(String::as_str)), view)? {
         Some(zones) => group.zones = zones.into_iter().collect(),
         None => group.zones = view::zone::defaults(&group, view, drivers),

@@ -1,4 +1,5 @@
-//! Selects the machine shapes (instance types) of a driver that meet the `instanceRequirements` of managed instances.
+//! Selects the machine types (instance types) of a machine driver that meet the `instanceRequirements` of managed
+//! instances.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +13,8 @@ use crate::state::State;
 /// The maximum length of a list of instance types. Source: ECS API, `InstanceRequirementsRequest.allowedInstanceTypes`.
 const TYPES: usize = 400;
 
-/// Returns the instance types for the group. Without requirements the list is empty, which allows every machine shape,
-/// including those added later.
+/// Returns the instance types for the Auto Scaling group. Without requirements the list is empty, which allows every
+/// machine type, including types added later.
 pub(super) fn shapes(
     requirements: Option<&pb::InstanceRequirementsRequest>,
     group: &Group,
@@ -32,7 +33,8 @@ pub(super) fn shapes(
                 "A list of instance types can have at most {TYPES} entries."
             )));
         }
-        // Resolve each allowed EC2 instance type to the machine shape that a launch template with that type would get.
+        // Resolve each allowed EC2 instance type to the driver's machine type, in the same way as for a launch
+        // template.
         let resolve = |name: &String| {
             let group = Group { instance_types: vec![name.clone()], ..group.clone() };
             let resolved = view::launch::resolve(&group, view, drivers).ok()?;
@@ -65,7 +67,8 @@ pub(super) fn shapes(
     Ok(shapes.into_iter().filter(|_| requirements.is_some()).map(|shape| shape.name.clone()).collect())
 }
 
-/// Returns whether a pattern matches the shape's name, or an instance type that the operator has mapped to the shape.
+/// Returns whether a pattern matches the machine type's name, or an EC2 instance type that the operator has mapped to
+/// that machine type.
 fn is_named(shape: &Shape, patterns: &[String], driver: &Driver) -> bool {
     let mapped = driver.instance_types.iter().filter(|(_, to)| **to == shape.name).map(|(name, _)| name);
     let mut names = mapped.chain([&shape.name]);

@@ -43,8 +43,8 @@ pub fn register(
     offer(id, cluster, spec, (attributes, None), admission.now)
 }
 
-/// Validates `Hello`, the first message of an agent session, which registers the instance or reconnects it. `place` is
-/// the result of [`place`].
+/// Validates `Hello`, the first message of an agent session, which registers or reconnects the instance. `place` is the
+/// instance's address and address block in the task network, as returned by [`place`].
 pub fn from_hello(
     hello: &agent::Hello,
     place: Option<Place>,
@@ -153,8 +153,8 @@ fn capacity(resources: &[pb::Resource]) -> Result<Capacity, ApiError> {
     Ok(capacity)
 }
 
-/// Returns a resource's amount from `integerValue` or `longValue`. The field that the resource's type does not use
-/// is 0.
+/// Returns a resource's amount from `integerValue` or `longValue`. The resource's type determines which of the two
+/// fields is used, and the other is 0.
 fn amount(resource: &pb::Resource) -> Result<u32, ApiError> {
     let integer = i64::from(resource.integer_value());
     let value = if integer == 0 { resource.long_value() } else { integer };

@@ -130,7 +130,8 @@ pub fn describe<'a>(
     let reference = definition_reference(reference, view)?;
     match (definition(&reference, view), reference) {
         (Some(found), _) => Ok(Described::Stored(found)),
-        // Revision numbers are never reused, so a missing revision at or below the family's counter was deleted.
+        // Revision numbers are never reused, so a missing revision was deleted if its number is at most the family's
+        // highest assigned number.
         (None, DefinitionReference::Exactly(key)) if key.revision <= view.last_revision(&key.family) => {
             Ok(Described::Deleted(key))
         }

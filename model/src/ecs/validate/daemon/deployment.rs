@@ -20,7 +20,7 @@ const ARNS_PER_DESCRIBE: usize = 20;
 /// The default page size. Source: ECS API, `ListDaemonDeployments.maxResults`.
 const LIST_RESULTS: usize = 20;
 
-/// The deployments or revisions that were found, and a `MISSING` failure for each other ARN.
+/// The deployments or revisions that were found, and a `MISSING` failure for each ARN that was not found.
 pub type Described<'a, T> = Result<(Vec<Part<'a, T>>, Vec<pb::Failure>), ApiError>;
 
 /// Serves ListDaemonDeployments, newest first.

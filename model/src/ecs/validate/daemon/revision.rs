@@ -19,7 +19,7 @@ use crate::ecs::view::{capacity_provider, daemon, name};
 use crate::state::State;
 use crate::validate::{check_names, given};
 
-/// The default `drainPercent`, with which a deployment has four batches.
+/// The default `drainPercent`. With this value, a deployment runs in four batches.
 const DRAIN_PERCENT: f64 = 25.0;
 /// The maximum bake time. Source: CloudFormation, `AWS::ECS::Daemon` `BakeTimeInMinutes`.
 const BAKE_MINUTES: i32 = 1440;

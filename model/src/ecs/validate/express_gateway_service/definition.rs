@@ -76,8 +76,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the task definition for these settings: the one that `definition` names, the service's current one if
-    /// nothing changed, or a new revision that is added to `draft`.
+    /// Returns the task definition for these settings. That is the one named by `definition`, or the service's current
+    /// one if nothing changed. Otherwise a new revision is added to `draft`.
     pub(super) fn register(
         self,
         service: &ServiceKey,

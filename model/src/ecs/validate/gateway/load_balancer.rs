@@ -1,4 +1,5 @@
-//! A gateway's load balancer. It is created with the gateway's first service, and follows the gateway's configuration.
+//! A gateway's load balancer. It is created with the gateway's first service, and is updated when the gateway's
+//! configuration changes.
 
 use berth_proto::acm::v1 as acm;
 use berth_proto::ecs::v1 as pb;

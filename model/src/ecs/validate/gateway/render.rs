@@ -99,7 +99,7 @@ pub fn connections(
     used.map(|route| connection(key, route, view, now)).collect()
 }
 
-/// Returns the `gatewayConnectors` of the request from which the service's `balancers` were generated.
+/// Reconstructs the `gatewayConnectors` of the request that produced the service's `balancers`.
 pub fn connectors(
     key: &ServiceKey,
     balancers: &[pb::LoadBalancer],

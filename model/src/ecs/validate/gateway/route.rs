@@ -75,8 +75,8 @@ pub(crate) fn connect(
     Ok(balancers)
 }
 
-/// Returns the service's route through `gateway`: the existing route if it is intact, updated for `connector`, or else
-/// a new route.
+/// Returns the service's route through `gateway`. An existing route is updated to match `connector` if all its
+/// resources still exist. Otherwise a new route is created.
 fn route(
     gateway: &Gateway,
     connector: &pb::GatewayConnector,
@@ -93,12 +93,12 @@ fn route(
             }
             known
         }
-        // The route is new, or some of its resources were deleted. A recreated route keeps its id, and so its host
-        // name.
+        // The route is new, or some of its resources were deleted. A recreated route keeps its id, so its host name
+        // does not change.
         known => {
             for arn in known.iter().flat_map(Route::groups) {
                 let request = elb::DeleteTargetGroupRequest { target_group_arn: Some(arn.to_owned()) };
-                // Ignore errors: a target group that is still in use elsewhere stays.
+                // Ignore errors: a target group that is still in use elsewhere is not deleted.
                 let _ =
                     draft.decide(&request, admission, |request, view, _| target_group::delete(request, view));
             }
@@ -333,8 +333,8 @@ pub(super) fn label(name: &str, most: usize) -> String {
     if label.is_empty() { "service".to_owned() } else { label.to_owned() }
 }
 
-/// Returns a route's status, which depends on whether the service still uses it and whether its certificate has been
-/// issued.
+/// Returns a route's status. It depends on whether the service still uses the route, and on whether the route's
+/// certificate has been issued.
 pub(super) fn status(
     route: &Route,
     key: &ServiceKey,

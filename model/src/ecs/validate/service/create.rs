@@ -92,8 +92,8 @@ pub fn create(
     Ok((key, draft.finish_with(command)))
 }
 
-/// Returns the service's launch type. A DAEMON service runs on the hosts of all capacity providers, so it gets EC2
-/// instead of a cluster default strategy that names user-created providers.
+/// Returns the service's launch type. A DAEMON service runs on the hosts of all capacity providers. So if the cluster's
+/// default strategy names user-created providers, a DAEMON service ignores it and defaults to EC2.
 fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<Option<i32>, ApiError> {
     if request.scheduling_strategy() != pb::SchedulingStrategy::Daemon {
         return Ok(request.launch_type);
@@ -334,8 +334,8 @@ fn scheduling(is_daemon: bool) -> pb::SchedulingStrategy {
     if is_daemon { pb::SchedulingStrategy::Daemon } else { pb::SchedulingStrategy::Replica }
 }
 
-/// Rejects a name that an ACTIVE or DRAINING service already has, unless the request is a retry of the one that created
-/// that service.
+/// Rejects a name that an ACTIVE or DRAINING service already has. A retry of the request that created the existing
+/// service is accepted.
 fn check_existing(view: &State, wanted: &Service) -> Result<(), ApiError> {
     let Some(existing) = view.service(&wanted.key) else { return Ok(()) };
     match existing.status {
@@ -346,7 +346,8 @@ fn check_existing(view: &State, wanted: &Service) -> Result<(), ApiError> {
         ServiceStatus::Active => {}
     }
     let same_token = existing.client_token.is_some() && existing.client_token == wanted.client_token;
-    // An update overwrites the creation parameters, so after one only the client token is compared.
+    // An update overwrites the creation parameters, so only the client token is compared for a service that has been
+    // updated.
     let same_count = existing.is_daemon() || existing.desired_count == wanted.desired_count;
     let same_parameters = existing.generation > FIRST_GENERATION
         || (same_count

@@ -19,8 +19,8 @@ pub(super) struct Parsed {
     pub(super) echo: pb::DeploymentConfiguration,
 }
 
-/// Validates a deployment configuration and merges it onto the service's current one. Omitted fields keep their values,
-/// except for the list of hooks, because an omitted list cannot be distinguished from an empty one. A new service
+/// Validates a deployment configuration and merges it onto the service's current one. Omitted fields keep their values.
+/// The list of hooks is an exception, because an omitted list cannot be distinguished from an empty one. A new service
 /// starts from `defaults`.
 pub(super) fn parse(
     given: Option<&pb::DeploymentConfiguration>,

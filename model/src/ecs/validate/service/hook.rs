@@ -1,9 +1,9 @@
 //! Validates the lifecycle hooks of service deployments: their targets, stages and timeouts.
 //!
 //! ECS hooks are Lambda functions or pauses. In place of a function ARN, Berth accepts an `http://` or `https://` URL,
-//! or a task definition whose task must exit with 0. The task definition is given by family, `family:revision` or ARN,
-//! or as `task-definition:target` for that of the revision being deployed. For a task hook, `hookDetails` can hold
-//! `containerOverrides` in RunTask's format.
+//! or a task definition whose task must exit with 0. The task definition is given by family, `family:revision` or ARN.
+//! The value `task-definition:target` means the task definition of the revision being deployed. For a task hook,
+//! `hookDetails` can hold `containerOverrides` in RunTask's format.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -138,7 +138,7 @@ fn task(reference: &str, details: Option<&Value>, view: &State) -> Result<HookTa
 }
 
 /// Parses the container overrides in `hookDetails`. Only the command and environment can be overridden, so a hook's
-/// task needs the resources of its definition.
+/// task always has the resource requirements of its task definition.
 fn overrides(details: Option<&Value>) -> Result<Option<pb::TaskOverride>, ApiError> {
     let malformed = |what: &str| ApiError::invalid(format!("hookDetails of a lifecycle hook: {what}."));
     let Some(details) = details else { return Ok(None) };

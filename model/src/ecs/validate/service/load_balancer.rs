@@ -11,8 +11,8 @@ use crate::validate::unsupported;
 
 /// The maximum number of load balancers of a service. Source: ECS API, `CreateService.loadBalancers`.
 const MOST: usize = 5;
-/// The higher load balancer limit for services with network aliases. A Compose service needs one target group for each
-/// published port.
+/// The maximum number of load balancers of a service with network aliases. It is higher than ECS's limit, because a
+/// Compose service needs one target group for each published port.
 const MOST_WITH_ALIASES: usize = 250;
 
 /// Validates the `loadBalancers` of a service or task set against its task definition and the existing load balancers.

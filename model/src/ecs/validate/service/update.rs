@@ -75,7 +75,8 @@ pub(crate) fn deploy(
     spec.load_balancers =
         through_gateways(request, service, (spec.load_balancers, own), &mut draft, admission)?;
     let view = &draft.view().clone();
-    // Revalidate Service Connect even if it is unchanged, because a new task definition must still have its ports.
+    // Revalidate Service Connect even if it is unchanged, because a new task definition must still have the ports that
+    // Service Connect uses.
     let connected = request.service_connect_configuration.as_ref();
     let connected = connected.or(spec.service_connect_configuration.as_ref()).cloned();
     let for_whom = (&service.key, definition.map(AsRef::as_ref));
@@ -163,8 +164,8 @@ fn through_gateways(
     let is_left = draft.view().gateways_of(&key.cluster).next().is_none();
     let is_deployed = request.force_new_deployment() || request.task_definition.is_some();
     if is_deployed && is_left && given.is_none() {
-        // After a cluster is disassociated from its gateways, a service keeps its routes until its next deployment,
-        // which is this one.
+        // After a cluster is disassociated from its gateways, a service keeps its routes only until its next
+        // deployment. This update starts that deployment.
         return Ok(own);
     }
     let connectors = given.or_else(|| {
@@ -227,7 +228,8 @@ fn spec(
         spec.platform_version = Some(version.clone());
     }
     if let Some(list) = &request.capacity_provider_strategy {
-        // If the strategy is cleared, the service falls back to the equivalent launch type, FARGATE or EC2.
+        // If the capacity provider strategy is cleared, the service falls back to the equivalent launch type, FARGATE
+        // or EC2.
         spec.launch_type = match (list.items.is_empty(), fargate::is_of(&spec)) {
             (true, true) => Some(pb::LaunchType::Fargate.into()),
             (true, false) => spec.launch_type.or(Some(pb::LaunchType::Ec2 as i32)),

@@ -12,7 +12,7 @@ use crate::ecs::validate::launch::gpus;
 use crate::ecs::validate::task_definition::container::check_environment_files;
 use crate::ecs::validate::task_definition::size;
 
-/// Returns the task definition's `Facts` with the overrides applied.
+/// Returns the requirements and settings derived from the task definition (`Facts`), with the overrides applied.
 pub(super) fn facts(
     definition: &TaskDefinition,
     overrides: Option<&pb::TaskOverride>,
@@ -50,7 +50,7 @@ pub(super) fn facts(
     Ok(facts)
 }
 
-/// Returns the overrides for storage, with the task's `cpu` and `memory` converted to CPU units and MiB, as in a stored
+/// Returns the overrides for storage. The task's `cpu` and `memory` are converted to CPU units and MiB, as in a stored
 /// definition, because agents parse only plain numbers. Omitted sizes stay unset.
 pub(super) fn in_units(overrides: &pb::TaskOverride, facts: &Facts) -> pb::TaskOverride {
     let size = |given: &Option<String>, found: Option<u32>| {
@@ -118,7 +118,7 @@ fn change_container(
     Ok(())
 }
 
-/// Adds the instance attributes that the overrides require to `facts`.
+/// Adds the instance attributes that the overrides require to the task's requirements (`facts`).
 fn require(facts: &mut Facts, overrides: &pb::TaskOverride) {
     let role = overrides.task_role_arn.as_deref().is_some_and(|role| !role.is_empty());
     let files = overrides.container_overrides.iter().any(|change| !change.environment_files.is_empty());

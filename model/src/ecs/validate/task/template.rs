@@ -51,7 +51,7 @@ pub(super) struct Call<'a> {
 /// All properties of a new task except its id and instance.
 pub(super) struct Template<'a> {
     pub(super) cluster: &'a ClusterName,
-    /// The task definition's facts, with the overrides applied.
+    /// The requirements and settings derived from the task definition, with the overrides applied.
     pub(super) facts: Facts,
     pub(super) needs: Requirements,
     pub(super) group: Arc<str>,

@@ -4,8 +4,8 @@
 //! is a hash of the request parameters. The ids of one call therefore have different prefixes, which users and
 //! container names rely on to distinguish tasks.
 //!
-//! The tasks themselves are the record of the call. A retry finds them, a call with other parameters detects the
-//! mismatch, and two concurrent calls propose the same ids, each of which `apply` accepts once. A token is remembered
+//! The tasks themselves are the record of the call. A retry finds them, and a call with other parameters detects the
+//! mismatch. Two concurrent calls propose the same ids, and `apply` accepts each id only once. A token is remembered
 //! for as long as one of its tasks can be described.
 
 use prost::Message;

@@ -153,8 +153,8 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
     Ok(())
 }
 
-/// Returns whether `path` is an absolute file path within the length limit, without empty, `.` or `..` components,
-/// colons or NUL characters.
+/// Returns whether `path` is an absolute file path within the length limit. It must contain no colon or NUL character,
+/// and no component may be empty, `.` or `..`.
 pub(super) fn is_path_of_a_file(path: &str) -> bool {
     let parts = path.strip_prefix('/').unwrap_or_default().split('/');
     path.len() <= PATH_LENGTH

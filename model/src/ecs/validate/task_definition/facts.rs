@@ -1,5 +1,5 @@
-//! Computes the derived data of a task definition: its `Facts` for planners, the instance attributes that it requires,
-//! and its compatible launch types.
+//! Computes the derived data of a task definition: the requirements and settings that planners read (`Facts`), the
+//! instance attributes that it requires, and its compatible launch types.
 //!
 //! The attributes match those that ECS computes for the same definition. `tests/fixtures/task-definitions` holds ECS's
 //! responses for a dozen definitions.
@@ -18,7 +18,8 @@ const AGENT: &str = "com.amazonaws.ecs.capability.";
 const CAPABILITY: &str = "ecs.capability.";
 const MIB_PER_GIB: u32 = 1_024;
 
-/// Computes the `Facts` of a task definition that has been validated and has its defaults filled in.
+/// Derives the requirements and settings that planners read from a task definition. The definition must have been
+/// validated, with its defaults filled in.
 pub(super) fn compute(
     definition: &pb::TaskDefinition,
     cpu_units: Option<u32>,
@@ -293,8 +294,8 @@ impl Required {
     }
 }
 
-/// Returns a secret's store as capability attributes name it: `asm` for a Secrets Manager ARN, otherwise `ssm` for a
-/// Systems Manager parameter.
+/// Returns the name that capability attributes use for a secret's store: `asm` for a Secrets Manager ARN, otherwise
+/// `ssm` for a Systems Manager parameter.
 fn store(secret: &pb::Secret) -> &'static str {
     if secret.value_from().split(':').nth(2) == Some("secretsmanager") { "asm" } else { "ssm" }
 }

@@ -41,8 +41,8 @@ pub(crate) fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
     }
 }
 
-/// Parses a plain integer, or a decimal number with the suffix `unit`, which multiplies it by 1024. Uses integer
-/// arithmetic to avoid floating-point rounding errors.
+/// Parses a plain integer, or a decimal number with the suffix `unit`. A number with the suffix is multiplied by 1024.
+/// Uses integer arithmetic to avoid floating-point rounding errors.
 fn quantity(text: &str, unit: &str) -> Option<u32> {
     let text = text.trim().to_ascii_lowercase();
     let Some(number) = text.strip_suffix(unit) else {

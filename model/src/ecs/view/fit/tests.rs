@@ -1,5 +1,5 @@
-//! Tests each placement condition with an instance that fails only that one, and that `apply` checks the conditions
-//! again.
+//! Tests each placement condition, using an instance that fails only that condition. Also tests that `apply` checks the
+//! conditions again.
 
 use super::{Conditions, Situation};
 use crate::command::{Command, Outcome};

@@ -16,8 +16,8 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 const DESYNC_MODE: &str = "elb.http.desyncmitigationmode";
-/// The allowed idle timeouts and, in `DRAINING_S`, connection draining timeouts, in seconds. Source: ELB user guide,
-/// "Configure the idle connection timeout" and "Configure connection draining".
+/// The allowed idle timeouts, in seconds. `DRAINING_S` holds the allowed connection draining timeouts. Source: ELB user
+/// guide, "Configure the idle connection timeout" and "Configure connection draining".
 const IDLE_TIMEOUT_S: RangeInclusive<i32> = 1..=4_000;
 const DRAINING_S: RangeInclusive<i32> = 1..=3_600;
 /// The deregistration delay when connection draining is disabled, in seconds. It is not 0, because proxies need a

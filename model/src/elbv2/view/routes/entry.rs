@@ -41,8 +41,8 @@ pub(super) struct Rendered<'a> {
     pub(super) version: u64,
 }
 
-/// Hashes a value for use as an entry's key or version. Different builds may hash differently, in which case a proxy
-/// that switches between their controllers receives its whole table again.
+/// Hashes a value for use as an entry's key or version. Different Berth builds may hash differently. In that case, a
+/// proxy that switches to a controller of another build receives its whole table again.
 pub(super) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
@@ -77,8 +77,8 @@ impl Entry {
         (has_keys || !self.needs_keys) && !is_unused
     }
 
-    /// Returns whether `proxy` leaves this target group's health checks to other proxies. Never true during the
-    /// handover after a restore, when it has targets that the checkers do not know.
+    /// Returns whether `proxy` leaves this target group's health checks to other proxies. This is never true during the
+    /// handover after a restore, because a proxy then has targets that the other proxies do not know.
     pub(super) fn is_checked_elsewhere(&self, proxy: &str) -> bool {
         self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
     }

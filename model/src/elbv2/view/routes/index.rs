@@ -1,8 +1,9 @@
 //! Finds the routing table entries that are specific to one proxy, so that the cost of a reconnect depends on the
 //! proxy's host and not on the size of the fleet.
 //!
-//! The index stores the digests of a *plain* proxy, which checks no target group and has no task on its host. A real
-//! proxy's table differs from that only in the entries that mention one of its [`Feature`]s.
+//! The index stores the table digests of a *plain* proxy, which checks no target group and has no task on its host. A
+//! real proxy's table differs from a plain proxy's only in the entries that mention the proxy as a health checker, or
+//! one of its tasks as a caller (see [`Feature`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use crate::servicediscovery::view::admission::{Caller, Clients};
 /// An index of the routing table entries that are specific to individual proxies. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
-    /// The bucket digests of a plain proxy's table: first without, then with the entries that need private keys.
+    /// The digest of each hash bucket of entries, for a proxy with no health checks and no local tasks. The first list
+    /// leaves out the entries that need private keys, and the second includes them.
     digests: [Arc<Vec<u64>>; 2],
-    /// Pairs of a [`Feature`]'s hash and the key of an entry that mentions it. A hash collision only causes extra
-    /// entries to be inspected.
+    /// Pairs of the hash of a [`Feature`] (a health checker or a caller) and the key of an entry that mentions it. A
+    /// hash collision only causes extra entries to be inspected.
     mentions: OrdSet<(u64, u64)>,
 }
 
@@ -64,7 +66,8 @@ impl Index {
         self.count(key, entry, u64::wrapping_sub);
     }
 
-    /// Returns the bucket digests of the routing table of a plain proxy, which has no health checks and no local tasks.
+    /// Returns the digest of each hash bucket of routing table entries, for a plain proxy (one with no health checks
+    /// and no local tasks).
     pub(super) fn digests(&self, has_keys: bool) -> &[u64] {
         &self.digests[usize::from(has_keys)]
     }

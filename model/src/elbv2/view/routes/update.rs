@@ -1,5 +1,5 @@
-//! Computes the routing update for one proxy: the changes since an earlier version, the buckets whose digests differ
-//! from the proxy's, or the whole table.
+//! Computes the routing update for one proxy. The update holds the changes since an earlier version of the table, the
+//! hash buckets of entries whose digests differ from the proxy's, or the whole table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Table {
         }
     }
 
-    /// Returns the bucket digests that `proxy` has when its table is up to date.
+    /// Returns the digest that `proxy` has for each hash bucket of entries when its table is up to date.
     fn digests(&self, proxy: &Subscriber) -> Vec<u64> {
         let keys = self.index.particular(&proxy.id, &proxy.host.clients);
         let entries: Vec<_> =

@@ -26,8 +26,8 @@ fn attached(document: &Document) -> Attached<'_> {
     Attached { name: "test", document }
 }
 
-/// Evaluates a request and returns the deciding layer, prefixed with `+` for an allow, `!` for an explicit deny or `?`
-/// for an implicit deny.
+/// Evaluates a request and returns the type of policy that decided it, prefixed with `+` for an allow, `!` for an
+/// explicit deny or `?` for an implicit deny.
 fn decide(caller: Caller<'_>, words: [&str; 3], kind: Kind, mut statement: Value) -> String {
     let own: Vec<Document> = words[0].split(' ').filter_map(identity).collect();
     let (boundary, session) = (identity(words[1]), identity(words[2]));

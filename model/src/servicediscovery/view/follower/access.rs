@@ -1,9 +1,9 @@
-//! Computes which clients an agent's relay admits to a Service Connect endpoint. A relay admits the same clients as a
-//! proxy.
+//! Computes which clients an agent's relay admits to a Service Connect endpoint. The relay stands in for a failed
+//! proxy, and admits the same clients as the proxy.
 //!
-//! Rules refer to address sets by id, so a task that joins a security group changes one small entry, however many
-//! endpoints admit that group. There is a set for each security group and each subnet. Tasks with restricted egress are
-//! also in [`RESTRICTED`] and in their *class*, the set of tasks with the same security groups.
+//! Rules refer to sets of task addresses by id. So a task that joins a security group changes one small entry, however
+//! many endpoints admit that group. There is a set for each security group and each subnet. Tasks with restricted
+//! egress are also in [`RESTRICTED`] and in their *class*, the set of tasks with the same security groups.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,8 @@ pub(super) struct Access {
     blocks: BTreeMap<(String, Block), Meaning>,
     /// The number of table entries that refer to each address set.
     references: BTreeMap<SetId, usize>,
-    /// For each address set whose reference count changed since the last `publish`, whether the set was referenced at
-    /// that time.
+    /// The address sets whose reference count changed since the last `publish`. The value is whether the set was
+    /// referenced at that `publish`.
     was_referred: BTreeMap<SetId, bool>,
     /// The address sets and /24 blocks whose table entries the next `publish` must rewrite.
     outdated: BTreeSet<(SetId, Block)>,
@@ -165,7 +165,8 @@ impl Access {
         }
     }
 
-    /// Writes changed address sets to the table. Only sets that a relay refers to have entries.
+    /// Writes changed address sets to the DNS name table. A set has entries there only if the access rules of a Service
+    /// Connect relay refer to it.
     pub(super) fn publish(&mut self, table: &mut Table) {
         for (set, was_referred) in std::mem::take(&mut self.was_referred) {
             if was_referred != self.references.contains_key(&set) {
@@ -188,8 +189,8 @@ impl Access {
         }
     }
 
-    /// Returns the relay configuration (port and allowed clients) for a Service Connect endpoint whose clients connect
-    /// to `alias_port`.
+    /// Returns the port and the allowed clients with which an agent relays a Service Connect endpoint while it has no
+    /// working proxy. Clients connect to `alias_port`.
     pub(super) fn relay(
         &mut self,
         view: &State,
@@ -213,8 +214,8 @@ impl Access {
                     .any(|group| wanted.is_allowed_by(&[group]))
             });
             let ids = |classes: Vec<(&SetId, _)>| classes.into_iter().map(|(id, _)| id.to_string()).collect();
-            // Listing the barred sets is equivalent to barring all restricted tasks and listing the exempt sets. Send
-            // the shorter list; one of the two is usually short.
+            // There are two equivalent encodings: list the blocked address sets, or block all egress-restricted tasks
+            // and list the exempt sets. Send the shorter list; one of the two is usually short.
             if barred.len() <= exempt.len() {
                 relay.barred_sets = ids(barred);
             } else {

@@ -45,7 +45,7 @@ pub(super) struct Marks {
     pub(super) services: BTreeSet<ServiceKey>,
     /// The ids of the Cloud Map services to recompute.
     pub(super) sources: BTreeSet<String>,
-    /// The ids of the security groups whose alias networks, if they have any, must be recomputed.
+    /// The ids of the security groups whose network aliases, if they have any, must be recomputed.
     pub(super) networks: BTreeSet<String>,
     pub(super) has_all_networks: bool,
     pub(super) has_zones: bool,
@@ -150,8 +150,8 @@ impl Marks {
         }
     }
 
-    /// Marks the services with tasks on hosts whose connectivity, address or status changed. Returns whether the
-    /// addresses that hosts use may have changed.
+    /// Marks services for recomputation if they have tasks on a host whose connectivity, address or status changed.
+    /// Returns whether the addresses that hosts use may have changed.
     fn add_instances(&mut self, old: &Inputs, view: &State) -> bool {
         let mut has_hosts = false;
         for (id, before, now) in changes(&old.instances, &view.instances) {
@@ -166,8 +166,8 @@ impl Marks {
         has_hosts
     }
 
-    /// Marks what depends on changed security groups, and adds to `tasks` the tasks whose address sets may have
-    /// changed. Returns whether any restrictive egress rules changed.
+    /// Marks everything that depends on a changed security group for recomputation, and adds to `tasks` the tasks whose
+    /// address sets may have changed. Returns whether any restrictive egress rules changed.
     fn add_groups(
         &mut self,
         old: &Inputs,

@@ -1,5 +1,5 @@
-//! Tests that a `Follower`'s incremental table, and the names that agents build from its updates, equal a full
-//! recomputation.
+//! Tests that the DNS name table that a `Follower` maintains incrementally equals a full recomputation. The same must
+//! hold for the copies that agents build from its updates.
 
 use berth_proto::rpc::Portable as _;
 use proptest::prelude::*;
@@ -15,7 +15,8 @@ mod world;
 
 const DOMAIN: &str = "berth.example";
 
-/// A simulated agent that supports resuming, with the table version that its session last sent to it.
+/// A simulated agent that can resume from digests after a reconnect, with the version of the DNS name table that was
+/// last sent to it.
 #[derive(Default)]
 struct Agent {
     knows: wire::Names,
@@ -43,7 +44,8 @@ impl Agent {
     }
 }
 
-/// Computes the expected DNS names from scratch, with the clients that proxies admit.
+/// Computes the expected DNS names from scratch, including the clients that proxies admit to each Service Connect
+/// endpoint.
 fn expected(view: &Installation) -> wire::Names {
     let mut names = dns::Names::of(view).with_balancers(view, DOMAIN).whole();
     view.route53().add_news(&route53::Tables::default(), &view.scope().region, &mut names);

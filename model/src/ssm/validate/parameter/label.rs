@@ -71,7 +71,8 @@ pub(crate) fn check_room(known: &Parameter, version: u64, labels: &[String]) -> 
     if count <= LABELS_PER_PARAMETER_VERSION {
         return Ok(());
     }
-    // The missing space between the two sentences matches the message of AWS Systems Manager.
+    // The space between the two sentences of this error is missing on purpose, to match the message of AWS Systems
+    // Manager.
     let text = format!(
         "A parameter version can have maximum {LABELS_PER_PARAMETER_VERSION} labels.Move one or more labels to another \
          version and try again."

@@ -99,8 +99,8 @@ fn container(
     }
 }
 
-/// Returns the status of the `ExecuteCommandAgent`. The host's agent stands in for the one that AWS runs in the
-/// container.
+/// Returns the status of the `ExecuteCommandAgent`. AWS runs that agent in the container; in Berth, the host's agent
+/// does its work.
 fn managed_agents(task: &Task, status: ContainerStatus, is_connected: bool) -> Vec<pb::ManagedAgent> {
     if !is_enabled(task) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Maps a Compose service's `healthcheck`.
+//! Maps a Compose service's `healthcheck` to an ECS container health check.
 //!
 //! The ECS fields always get the nearest values that ECS allows. If those are not exact, `dockerOptions` holds the
 //! exact values.

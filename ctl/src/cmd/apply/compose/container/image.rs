@@ -1,4 +1,4 @@
-//! Maps `image`, `platform` and `pull_policy`.
+//! Maps a Compose service's `image`, `platform` and `pull_policy` to its task definition.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -21,8 +21,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         policy
             if ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_") =>
         {
-            // For a service with both `build` and `image`, this policy chooses between building and pulling. Otherwise
-            // it has no effect.
+            // For a service with both `build` and `image`, this `pull_policy` chooses between building and pulling. For
+            // other services it has no effect.
             if service["build"].is_null() || service["image"].is_null() {
                 mapping.no_effect(
                     &format!("pull_policy: {policy}"),

@@ -1,4 +1,4 @@
-//! Maps namespaces, `sysctls`, `ulimits`, `devices` and `tmpfs`.
+//! Maps a Compose service's namespaces, `sysctls`, `ulimits`, `devices` and `tmpfs` to its task definition.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as ecs;

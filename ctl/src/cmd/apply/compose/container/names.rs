@@ -1,4 +1,5 @@
-//! Maps the host name and resolver settings. ECS allows none of them in `awsvpc` mode, so they go into `dockerOptions`.
+//! Maps a Compose service's host name and resolver settings to `dockerOptions`, because ECS allows none of them in
+//! `awsvpc` mode.
 
 use std::net::IpAddr;
 

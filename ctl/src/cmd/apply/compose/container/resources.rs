@@ -1,4 +1,4 @@
-//! Maps the limits and reservations of CPU, memory, processes and GPUs.
+//! Maps a Compose service's limits and reservations of CPU, memory, processes and GPUs to its task definition.
 
 use berth_proto::ecs::v1 as ecs;
 

@@ -1,4 +1,4 @@
-//! Maps the container's user, capabilities and security options.
+//! Maps a Compose service's user, capabilities and security options to its task definition.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -27,7 +27,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     }
 }
 
-/// Splits the capabilities under `key` into those that ECS accepts and newer ones. Rejects unknown capabilities.
+/// Splits the Linux capabilities under `key` into those that ECS accepts and those that are too recent for ECS. Rejects
+/// unknown capabilities.
 fn capabilities(mapping: &mut Mapping<'_>, key: &str) -> (Vec<String>, Vec<String>) {
     let (known, newer): (Vec<String>, Vec<String>) = items(&mapping.service[key])
         .map(|name| text(name).to_ascii_uppercase().trim_start_matches("CAP_").to_owned())

@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::*;
 
-/// Maps a service `web` with the given `keys`, in a project whose secret `key` has the content `secret`.
+/// Converts a Compose service `web` with the given `keys` to a task definition. The project's secret `key` has the
+/// content `secret`.
 fn map_with(keys: &str, others: &str, secret: &[u8]) -> (Mapped, Report) {
     let folder = tempfile::tempdir().unwrap();
     let file = format!(

@@ -158,7 +158,8 @@ fn overlay(
     resets: &[Vec<String>],
     reader: &mut Reader<'_>,
 ) -> Result<(), String> {
-    // Charge only a fraction of the cost: a merge visits the values of both sides, but copies none.
+    // Charge only a fraction of the usual cost to the work budget: a merge visits the values of both documents, but
+    // copies none.
     reader.budget.spend((tree::cost(base) + tree::cost(&over)) / 8 + resets.len())?;
     resets.iter().for_each(|path| reset(base, path));
     merge(base, over, &PROJECT);

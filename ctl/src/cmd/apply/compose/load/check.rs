@@ -18,7 +18,8 @@ const SYNONYMS: [(&str, &str); 5] = [
 ];
 const CONDITIONS: [&str; 3] = ["service_started", "service_healthy", "service_completed_successfully"];
 
-/// Rejects unknown keys in a mapping that is consumed during loading, and so cannot be checked later in the model.
+/// Rejects unknown keys in a mapping. Used for mappings that are consumed during loading, because they cannot be
+/// checked later in the model.
 pub(super) fn keys(value: &Value, known: &[&str]) -> Result<(), String> {
     let unknown = entries(value).find(|(key, _)| !known.contains(&key.as_str()));
     unknown.map_or(Ok(()), |(key, _)| Err(format!("unknown key `{key}`")))

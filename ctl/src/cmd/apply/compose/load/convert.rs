@@ -1,6 +1,6 @@
 //! Converts an interpolated Compose document to long syntax, with typed values and absolute paths.
 //!
-//! Afterwards, every value that the schema lists either has the shape that the schema specifies or is null. An invalid
+//! Afterwards, every value that the schema lists either has the type that the schema specifies or is null. An invalid
 //! value is reported and dropped.
 
 use std::path::Path;

@@ -42,7 +42,7 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Foun
     }
     let env_files: Vec<PathBuf> = env_files.iter().map(|path| absolute(path)).collect();
     let mut files: Vec<PathBuf> = options.files.iter().map(|path| absolute(path)).collect();
-    // `.env` may name the Compose files, and their directory may have another `.env`.
+    // `.env` may name the Compose files, and the directory of those files may have a second `.env`.
     let start = folder_of(&files);
     add_variables(&env_files, &start, &mut variables, reader)?;
     if files.is_empty() {

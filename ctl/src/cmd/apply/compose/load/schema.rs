@@ -7,7 +7,7 @@ use Shape::{
     Special, Text,
 };
 
-/// The fields of a record: pairs of space-separated keys and the shape that those keys share.
+/// The fields of a record. Each pair holds space-separated keys and the value type that those keys share.
 type Fields = &'static [(&'static str, Shape)];
 
 pub(super) enum Shape {
@@ -39,9 +39,9 @@ pub(super) enum Shape {
     /// A mapping whose keys the user chooses.
     Map(&'static Shape),
     Record(Fields),
-    /// A value that is printed even if it is zero or false, because that differs from not being set.
+    /// A value that is printed even if it is zero or false, because such a value differs from an unset one.
     Kept(&'static Shape),
-    /// A shape that has its own short syntax, defaults or merge rule.
+    /// A value type that has its own short syntax, defaults or merge rule.
     Special(Kind, &'static Shape),
 }
 
@@ -197,7 +197,7 @@ const FILE: Shape = Record(&[
 // === impl Shape ===
 
 impl Shape {
-    /// Returns the shape of the value at `key`, or of the items if this shape is a list.
+    /// Returns the type of the value at `key`, or the type of the items if this is a list type.
     pub(super) fn child(&self, key: &str) -> &Self {
         match self {
             Record(fields) => fields

@@ -28,8 +28,8 @@ pub(super) fn split(line: &str) -> Result<(Vec<String>, Option<char>), String> {
     Ok((words, None))
 }
 
-/// Appends a character to a word. Returns the character that closes the quote or substitution which is open afterwards,
-/// if any.
+/// Appends a character to a word. If a quote or substitution is still open afterwards, returns the character that
+/// closes it.
 fn append(
     word: &mut String,
     char: char,

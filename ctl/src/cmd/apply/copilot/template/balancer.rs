@@ -10,9 +10,11 @@ use super::{Draft, Kind, Side, attribute, join, reference};
 /// Copilot's default health check grace period and deregistration delay.
 const GRACE_PERIOD_S: u64 = 60;
 const DEREGISTRATION_DELAY_S: u64 = 60;
-/// Rule priorities are allocated in bands of this size, so that longer paths come first whatever the order of deployment.
+/// Listener rule priorities are allocated in ranges of this size, so that longer paths are matched first regardless of
+/// the order of deployment.
 pub(crate) const BAND: u32 = 4_000;
-/// The maximum number of path segments that affect a rule's priority. Deeper paths all share the first priority bands.
+/// The maximum number of path segments that affect a rule's priority. Paths with more segments all share the first
+/// priority ranges.
 const SEGMENTS: u32 = 5;
 
 /// The load balancer settings and dependencies of a workload's ECS service.

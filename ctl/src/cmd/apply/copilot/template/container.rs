@@ -25,7 +25,7 @@ const READ_PARAMETER: &str = "ssm:GetParameters";
 /// A container's environment variables, keyed by name. A value may be a CloudFormation intrinsic function.
 pub(super) type Variables = BTreeMap<String, Value>;
 
-/// Records the ports of `image.port` and of the sidecars. Load balancers may add more.
+/// Records the ports of `image.port` and of the sidecars. Load balancers may add further ports later.
 pub(super) fn collect_ports(manifest: &Node<'_>, draft: &mut Draft<'_>) {
     if matches!(draft.kind, Kind::Web | Kind::Backend) {
         let port = manifest.get("image").get("port");

@@ -8,8 +8,8 @@ use crate::cmd::apply::compose::load::parse_as_text;
 /// The maximum number of bytes that variable substitution may add to a manifest.
 const SUBSTITUTED_BYTES: usize = 1 << 20;
 
-/// Pairs of mutually exclusive field sets. An override that sets a field in one set removes the other set's fields from
-/// the same map.
+/// Pairs of mutually exclusive sets of manifest fields. If an override sets a field of one set, the other set's fields
+/// are removed from the same map.
 const EXCLUSIVE: [(&[&str], &[&str]); 4] = [
     (&["build"], &["location"]),
     (

@@ -136,8 +136,8 @@ impl Environment {
         for side in sides {
             self.add_balancer(*side, &mut stack);
         }
-        // Create the public listener first: without virtual IPs, the first listener gets the port on the hosts'
-        // addresses.
+        // Create the public listener first. Without virtual IPs, both load balancers use the hosts' addresses, and the
+        // listener created first gets the port.
         if sides.len() == Side::ALL.len() {
             stack.resources["InternalHTTPListener"]["DependsOn"] = "PublicHTTPListener".into();
         }

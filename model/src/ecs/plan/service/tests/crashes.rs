@@ -80,7 +80,8 @@ fn a_crash_looping_deployment_does_not_complete_between_crashes() {
         world.wait(Duration::from_secs(20));
     }
     let completions = world.messages().iter().filter(|message| message.contains("completed")).count();
-    // The one completion is from before the first crash, when the task was healthy and no loop was visible yet.
+    // The deployment completed once, before the first crash. At that time the task was healthy and no crash loop was
+    // visible.
     assert_eq!(completions, 1);
     world.settle();
     world.obey();

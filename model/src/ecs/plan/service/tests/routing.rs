@@ -297,7 +297,7 @@ proptest! {
         actions in prop::collection::vec((action(), 0..14_u32), 1..10),
     ) {
         let mut world = World::exposed();
-        // The last deployment shows that no sequence leaves the service stuck.
+        // End with a deployment, to show that no sequence of actions leaves the service stuck.
         let end = [(Action::Scale(2), SETTLE_SECONDS), (Action::Listen(1, [1, 0, 0]), 0), (Action::Deploy(None), SETTLE_SECONDS)];
         for (action, seconds) in actions.into_iter().chain(end) {
             if world.allows(action) {

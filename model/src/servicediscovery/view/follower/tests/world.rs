@@ -135,8 +135,8 @@ impl World {
         self.rebuild_index();
     }
 
-    /// Rebuilds the index on a copy of the state and takes only the index. Rebuilding in place touches every task,
-    /// which would hide a dependency that the follower misses.
+    /// Rebuilds the state's index on a copy of the state, and takes only the index from that copy. Rebuilding in place
+    /// would touch every task, which would hide any dependency that the incremental `Follower` overlooks.
     fn rebuild_index(&mut self) {
         let mut copy = self.state.clone();
         copy.rebuild_index();
