@@ -68,7 +68,10 @@ fn run_child(test: &str, seed: u64) -> Option<String> {
         .env(CHILD_SEED, seed.to_string())
         .output()
         .unwrap();
-    let trace = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    // On a busy machine the child's test runner adds this line, at a time that the seed does not decide.
+    let trace: String =
+        printed.split_inclusive('\n').filter(|it| !it.contains("has been running for")).collect();
     let has_passed = output.status.success() && trace.trim_end().ends_with(PASSED);
     let is_verbose = std::env::var_os("BERTH_TRACE").is_some();
     if is_verbose {
