@@ -49,12 +49,22 @@ pub enum ProposeError {
     /// The command was not proposed, because the only controller has no space left in this directory.
     #[error("the controller's disk is full: free some space for {0}")]
     DiskFull(String),
+    /// The command was not proposed, because its timestamps come from a clock that has since been set back.
+    #[error("the controller's clock was set back during the request")]
+    ClockSetBack,
     /// The command was not proposed, because it is too large.
     #[error("the command is {bytes} bytes; the limit is {PROPOSAL_BYTES}")]
     TooLarge {
         /// The encoded size of the command.
         bytes: usize,
     },
+}
+
+/// An encoded command, and the timestamp in it.
+#[derive(Clone)]
+struct Sealed {
+    bytes: Bytes,
+    issued_at: Timestamp,
 }
 
 /// The backoff between attempts to propose. A change of leadership ends the wait early.
@@ -122,7 +132,7 @@ impl Proposer {
         Timestamp::from_unix_ms(self.consensus.expiry_clock().unix_ms())
     }
 
-    fn seal(&self, command: Command) -> Result<Bytes, ProposeError> {
+    fn seal(&self, command: Command) -> Result<Sealed, ProposeError> {
         if command.level() > self.consensus.view().level() {
             return Err(ProposeError::TooNew);
         }
@@ -135,12 +145,12 @@ impl Proposer {
             return Err(ProposeError::DiskFull(directory.display().to_string()));
         }
         // Drop the buffer's spare capacity, because the bytes stay in memory with the log.
-        Ok(bytes.into_boxed_slice().into())
+        Ok(Sealed { bytes: bytes.into_boxed_slice().into(), issued_at: envelope.issued_at })
     }
 
     async fn attempt_until(
         &self,
-        envelope: Bytes,
+        envelope: Sealed,
         deadline: Instant,
     ) -> Result<(Revision, Reply), ProposeError> {
         let mut leadership = self.consensus.leadership();
@@ -152,6 +162,9 @@ impl Proposer {
                 failure = match self.attempt(&leader, envelope.clone(), deadline).await {
                     Ok(answered) => return Ok(answered),
                     Err(Refusal::Unknown) => return Err(ProposeError::Unknown),
+                    Err(Refusal::NotProposed) if self.consensus.time().is_in_future(envelope.issued_at) => {
+                        return Err(ProposeError::ClockSetBack);
+                    }
                     Err(Refusal::NotProposed) => ProposeError::NoLeader,
                     Err(Refusal::Overloaded) => ProposeError::Overloaded,
                 };
@@ -163,21 +176,20 @@ impl Proposer {
         Err(failure)
     }
 
-    async fn attempt(&self, leader: &Leader, envelope: Bytes, deadline: Instant) -> Answer {
+    async fn attempt(&self, leader: &Leader, envelope: Sealed, deadline: Instant) -> Answer {
         self.submit(leader.id == self.consensus.id(), (envelope, None), deadline).await
     }
 
     async fn submit(
         &self,
         leads: bool,
-        (envelope, condition): (Bytes, Option<Condition>),
+        (envelope, condition): (Sealed, Option<Condition>),
         deadline: Instant,
     ) -> Answer {
         let submitter = if leads { self.consensus.submitter() } else { self.consensus.forwarder() };
         let admitted = submitter.admit().ok_or(Refusal::Overloaded)?;
-        let answered =
-            tokio::time::timeout_at(deadline, submitter.submit_own(envelope, condition, admitted)).await;
-        answered.unwrap_or(Err(Refusal::Unknown))
+        let submitted = submitter.submit_own(envelope.bytes, envelope.issued_at, condition, admitted);
+        tokio::time::timeout_at(deadline, submitted).await.unwrap_or(Err(Refusal::Unknown))
     }
 }
 

@@ -386,6 +386,7 @@ fn unrecorded(error: ProposeError) -> Status {
         | ProposeError::NoLeader
         | ProposeError::Overloaded
         | ProposeError::TooNew
+        | ProposeError::ClockSetBack
         | ProposeError::DiskFull(_)
         | ProposeError::TooLarge { .. } => Status::unavailable(error.to_string()),
     }

@@ -339,7 +339,9 @@ fn proposed(error: &ProposeError) -> Status {
     match error {
         ProposeError::Rejected(rejection) => rejected(rejection),
         ProposeError::Unknown => status(Code::DeadlineExceeded, server, UNKNOWN_RESULT),
-        ProposeError::NoLeader => retry_later(Code::Unavailable, server, Unavailable(error.to_string())),
+        ProposeError::NoLeader | ProposeError::ClockSetBack => {
+            retry_later(Code::Unavailable, server, Unavailable(error.to_string()))
+        }
         ProposeError::Overloaded => throttled(),
         ProposeError::TooNew => {
             let message =

@@ -14,7 +14,6 @@ use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::clock::Clock;
 use berth_process::clock::bounded::Bounded;
-use berth_process::clock::steady::Steady;
 use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
 use berth_process::net::Connector;
@@ -40,6 +39,7 @@ use super::snapshot_store::SnapshotStore;
 use super::standing;
 use super::start_error::StartError;
 use super::submit::Submitter;
+use super::time::ClusterTime;
 use super::{Config, ControllerId, OpenRaft, compaction};
 use crate::budget::Space;
 use crate::feed::{self, Feed};
@@ -118,8 +118,7 @@ struct Inner {
     /// The host's clock with its jumps filtered out, as provided by `bounded`.
     clock: Clock,
     findings: Findings,
-    /// The source of command timestamps.
-    steady: Steady,
+    time: ClusterTime,
     entropy: Entropy,
     peer_key: AccessKey,
     raft: OpenRaft,
@@ -348,7 +347,11 @@ impl Consensus {
 
     /// Returns the cluster time, for timestamps that go into the log or are compared with those in it.
     pub(crate) fn now(&self) -> Timestamp {
-        Timestamp::from_unix_ms(self.0.steady.unix_ms(|| self.feed().view().newest().unix_ms()))
+        self.0.time.now()
+    }
+
+    pub(crate) fn time(&self) -> &ClusterTime {
+        &self.0.time
     }
 
     pub(super) fn bounded(&self) -> &Bounded {

@@ -17,6 +17,7 @@ use super::peers::{Peers, is_certainly_undone, request_for};
 use super::submit::{
     Answer, Bounds, Refusal, Submission, Submissions, answer_each, envelopes, pump, refuse_all, terms,
 };
+use super::time::ClusterTime;
 use crate::limits::{FORWARD_COMMANDS, FORWARDS_IN_FLIGHT, LAST_WORD};
 
 /// Sends batches of proposals from this follower to the leader.
@@ -34,8 +35,8 @@ const CALLS: Bounds = Bounds { in_flight: FORWARDS_IN_FLIGHT, commands: FORWARD_
 
 impl Forwarder {
     /// Forwards submitted proposals until the last submitter is dropped.
-    pub(super) async fn run(self, submissions: Submissions) {
-        pump(submissions, CALLS, |batch| self.forward(batch)).await;
+    pub(super) async fn run(self, time: ClusterTime, submissions: Submissions) {
+        pump(submissions, CALLS, &time, |batch| self.forward(batch)).await;
     }
 
     async fn forward(&self, batch: Vec<Submission>) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use berth_model::command::Reply;
 use berth_model::core::id::Revision;
+use berth_model::core::time::Timestamp;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -21,6 +22,7 @@ use tracing::debug;
 use super::TypeConfig;
 use super::basis::{Condition, Lead};
 use super::proposal::Proposal;
+use super::time::ClusterTime;
 use crate::limits::{ENTRIES_IN_FLIGHT, ENTRY_BYTES, ENTRY_COMMANDS, PROPOSALS_IN_FLIGHT};
 
 /// The sending side of the proposal queue. Clones share the queue.
@@ -34,12 +36,20 @@ pub(crate) struct Submitter {
 pub(super) struct Submission {
     envelope: Bytes,
     condition: Option<Condition>,
-    /// Whether a follower forwarded the command and waits for it.
-    is_forwarded: bool,
+    source: Source,
     answer: oneshot::Sender<Answer>,
     /// The permit that counts this proposal as in flight. It is released only when the outcome is known, even if the
     /// proposer has stopped waiting.
     _admitted: Admitted,
+}
+
+/// Which controller issued a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// This controller, at this time.
+    Local(Timestamp),
+    /// A follower, which waits for the result.
+    Follower,
 }
 
 /// A permit to submit one proposal.
@@ -87,13 +97,17 @@ pub(super) fn channel(admission: Arc<Semaphore>) -> (Submitter, Submissions) {
 }
 
 /// Batches submitted commands into log entries until the last [`Submitter`] is dropped.
-pub(super) async fn run(raft: Raft<TypeConfig>, lead: Lead, submissions: Submissions) {
-    pump(submissions, ENTRIES, |batch| write(&raft, &lead, batch)).await;
+pub(super) async fn run(raft: Raft<TypeConfig>, lead: Lead, time: ClusterTime, submissions: Submissions) {
+    pump(submissions, ENTRIES, &time, |batch| write(&raft, &lead, batch)).await;
 }
 
 /// Groups queued submissions into batches and passes them to `send`, with a limited number of batches in flight.
-pub(super) async fn pump<F>(mut submissions: Submissions, bounds: Bounds, send: impl Fn(Vec<Submission>) -> F)
-where
+pub(super) async fn pump<F>(
+    mut submissions: Submissions,
+    bounds: Bounds,
+    time: &ClusterTime,
+    send: impl Fn(Vec<Submission>) -> F,
+) where
     F: Future<Output = ()>,
 {
     let mut in_flight = FuturesUnordered::new();
@@ -109,9 +123,12 @@ where
                     // This task wakes straight after the first submission. Yield, so that other ready tasks can submit
                     // into the same batch.
                     tokio::task::yield_now().await;
-                    let (batch, beyond) = gather(first, &mut submissions, bounds.commands);
+                    let (mut batch, beyond) = gather(first, &mut submissions, bounds.commands);
                     carried = beyond;
-                    in_flight.push(send(batch));
+                    reject_future_commands(&mut batch, time);
+                    if !batch.is_empty() {
+                        in_flight.push(send(batch));
+                    }
                 }
                 None => break,
             },
@@ -151,6 +168,16 @@ fn gather(
     (batch, None)
 }
 
+/// Fails the commands that this controller issued before its clock was set back. This is checked as a batch leaves the
+/// queue, because a command can wait there for seconds behind a call to an unresponsive leader.
+fn reject_future_commands(batch: &mut Vec<Submission>, time: &ClusterTime) {
+    let is_in_future = |submission: &mut Submission| match submission.source {
+        Source::Local(issued_at) => time.is_in_future(issued_at),
+        Source::Follower => false,
+    };
+    refuse_all(batch.extract_if(.., is_in_future).collect(), Refusal::NotProposed);
+}
+
 /// Writes a batch as one log entry, and sends each proposer its result.
 async fn write(raft: &Raft<TypeConfig>, lead: &Lead, mut batch: Vec<Submission>) {
     // There must be no await between this check and `client_write`, so that openraft receives the entry before it can
@@ -161,7 +188,8 @@ async fn write(raft: &Raft<TypeConfig>, lead: &Lead, mut batch: Vec<Submission>)
         return;
     }
     let proposal = Proposal::new(envelopes(&batch));
-    let proposal = if batch.iter().any(|it| it.is_forwarded) { proposal.forwarded() } else { proposal };
+    let is_forwarded = batch.iter().any(|it| it.source == Source::Follower);
+    let proposal = if is_forwarded { proposal.forwarded() } else { proposal };
     let accepted = proposal.accepted();
     match raft.client_write(proposal).await {
         Ok(written) => {
@@ -215,28 +243,29 @@ impl Submitter {
     /// Proposes a command that a follower has forwarded, with its condition in wire form. Dropping the future leaves
     /// the outcome unknown.
     pub(super) async fn submit(&self, envelope: Bytes, condition: Option<u64>, admitted: Admitted) -> Answer {
-        self.send(envelope, condition.map(Condition::from_wire), true, admitted).await
+        self.send(envelope, condition.map(Condition::from_wire), Source::Follower, admitted).await
     }
 
     /// Proposes a command that originates on this controller. Dropping the future leaves the outcome unknown.
     pub(crate) async fn submit_own(
         &self,
         envelope: Bytes,
+        issued_at: Timestamp,
         condition: Option<Condition>,
         admitted: Admitted,
     ) -> Answer {
-        self.send(envelope, condition, false, admitted).await
+        self.send(envelope, condition, Source::Local(issued_at), admitted).await
     }
 
     async fn send(
         &self,
         envelope: Bytes,
         condition: Option<Condition>,
-        is_forwarded: bool,
+        source: Source,
         admitted: Admitted,
     ) -> Answer {
         let (answer, answered) = oneshot::channel();
-        let submission = Submission { envelope, condition, is_forwarded, answer, _admitted: admitted };
+        let submission = Submission { envelope, condition, source, answer, _admitted: admitted };
         self.submissions.send(submission).map_err(|_stopped| Refusal::NotProposed)?;
         // The batching task responds to every submission that it takes. If the task has ended, it is unknown whether it
         // proposed this one.
@@ -254,7 +283,13 @@ mod tests {
         let envelope = vec![0; bytes].into();
         submitter
             .submissions
-            .send(Submission { envelope, condition: None, is_forwarded: false, answer, _admitted: admitted })
+            .send(Submission {
+                envelope,
+                condition: None,
+                source: Source::Follower,
+                answer,
+                _admitted: admitted,
+            })
             .ok()
             .unwrap();
         answered
@@ -299,7 +334,8 @@ mod tests {
         let waiting: Vec<_> = (0..10).map(|_| submit(&submitter, 1)).collect();
         drop(submitter);
         let sizes = parking_lot::Mutex::new(Vec::new());
-        pump(submissions, Bounds { in_flight: 2, commands: 4 }, async |batch| {
+        let time = ClusterTime::new(berth_process::clock::Clock::simulated(0), crate::feed::channel().1);
+        pump(submissions, Bounds { in_flight: 2, commands: 4 }, &time, async |batch| {
             sizes.lock().push(batch.len());
             tokio::task::yield_now().await;
             refuse_all(batch, Refusal::NotProposed);

@@ -5,19 +5,32 @@
 //! happens when its clock was corrected, or its host was suspended. If a majority has jumped together, the jump cannot
 //! be verified, and it is followed after a delay. This includes a cluster of one controller. Any other jump is never
 //! followed.
+//!
+//! A controller that starts with a wrong clock has seen no jump. The others reject its tokens until the clock is
+//! corrected, and the commands that it issued before then must never be sent: see [`ClusterTime::is_in_future`].
 
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_process::clock::bounded::{Expiry, STEP_MS};
+use berth_process::clock::steady::Steady;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::Consensus;
 use super::comparison::Witness;
 use super::peers::Peers;
+use crate::feed::Feed;
+
+/// The source of command timestamps: this controller's clock, but no earlier than the newest timestamp in the state.
+#[derive(Clone)]
+pub(crate) struct ClusterTime {
+    steady: Steady,
+    feed: Feed,
+}
 
 /// How long a clock jump must last before it is followed, if no controller with a steady clock confirms it. A time
 /// daemon corrects most errors within this time.
@@ -29,6 +42,24 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// `EXPIRY_PERIOD`, which is much shorter than a long clock jump.
 const EXPIRY_FILE: &str = "expiry-time.json";
 const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
+
+// === impl ClusterTime ===
+
+impl ClusterTime {
+    pub(super) fn new(clock: Clock, feed: Feed) -> Self {
+        Self { steady: Steady::new(clock), feed }
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.steady.unix_ms(|| self.feed.view().newest().unix_ms()))
+    }
+
+    /// Returns whether the time was set back after this controller issued a command at `issued_at`. Such a command must
+    /// not enter the log, because it would move cluster time forward to the wrong time on every controller.
+    pub(crate) fn is_in_future(&self, issued_at: Timestamp) -> bool {
+        issued_at.unix_ms().saturating_sub(self.now().unix_ms()) > STEP_MS
+    }
+}
 
 // === impl Consensus ===
 

@@ -1,4 +1,4 @@
-//! Scenarios in which the leader's clock is wrong for a while, and is then corrected.
+//! Scenarios in which a controller's clock is wrong for a while, and is then corrected.
 
 use std::time::Duration;
 
@@ -6,9 +6,10 @@ use anyhow::ensure;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::api::{items, unix_ms};
+use crate::agent::Agent;
+use crate::api::{Api, items, unix_ms};
 use crate::workload::Workload;
-use crate::world::{scenario, until};
+use crate::world::{HOME, World, scenario, until};
 
 #[test]
 fn clock_jumps_leave_cluster_time_schedules_and_secrets_intact() {
@@ -72,11 +73,37 @@ fn a_controller_that_started_with_a_wrong_clock_cannot_move_cluster_time() {
                 .await;
         }
         world.heal();
-        api.must("ssm.PutParameter", json!({"name": "after", "value": "1", "type": "String"})).await;
-        let read = api.must("ssm.GetParameter", json!({"name": "after"})).await;
-        assert!(
-            unix_ms(&read["parameter"]["last_modified_date"]).abs_diff(world.now_ms()) < 60_000,
-            "{read}"
-        );
+        assert_cluster_time_is_right(&world, &api).await;
     });
+}
+
+#[test]
+fn a_command_from_before_a_clock_correction_does_not_move_cluster_time() {
+    scenario(3, async |world| {
+        let (api, restarted) = (world.api(), (world.leader().await + 1) % 3);
+        world.crash(restarted);
+        world.step_clock(restarted, 300);
+        world.restart(restarted);
+        sleep(Duration::from_secs(1)).await;
+        // The controller cannot confirm the correction while it is cut off. Until then it accepts the agent by its
+        // host's clock, but issues the registration with the time that it started with.
+        world.others(restarted).for_each(|other| world.delay(restarted, other));
+        world.step_clock(restarted, 0);
+        let agent = Agent::new(&world, HOME, 1).start(restarted);
+        sleep(Duration::from_millis(100)).await;
+        world.heal();
+        until("the agent has registered", async || {
+            ensure!(agent.has_session());
+            Ok(())
+        })
+        .await;
+        sleep(Duration::from_secs(3)).await;
+        assert_cluster_time_is_right(&world, &api).await;
+    });
+}
+
+async fn assert_cluster_time_is_right(world: &World, api: &Api) {
+    api.must("ssm.PutParameter", json!({"name": "after", "value": "1", "type": "String"})).await;
+    let read = api.must("ssm.GetParameter", json!({"name": "after"})).await;
+    assert!(unix_ms(&read["parameter"]["last_modified_date"]).abs_diff(world.now_ms()) < 60_000, "{read}");
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use berth_process::clock::bounded::Bounded;
-use berth_process::clock::steady::Steady;
 use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +21,7 @@ use super::super::peers::Peers;
 use super::super::read_index::{self, Rounds};
 use super::super::snapshot_store::SnapshotStore;
 use super::super::state_machine::StateMachine;
+use super::super::time::ClusterTime;
 use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, submit};
 use super::{Consensus, Inner, Setup};
 use crate::feed;
@@ -50,6 +50,7 @@ pub(super) async fn start_with<L: Log>(
     // Calls that compare clocks are signed with the host's clock, to find out whether that clock is right.
     let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
+    let time = ClusterTime::new(clock.clone(), feed.clone());
     let commits = Commits::default();
     let log = Overlapped::new(id, log, commits.clone());
     let network = Network::new(id, peers.clone(), entropy.clone(), commits.clone());
@@ -104,8 +105,9 @@ pub(super) async fn start_with<L: Log>(
         ),
     );
     spawn_until(&stopping, &shutdown, "directory", directory::follow(raft.server_metrics(), listing));
-    spawn_until(&stopping, &shutdown, "proposals", submit::run(raft.clone(), lead.clone(), submissions));
-    spawn_until(&stopping, &shutdown, "forwarded-proposals", forwarding.run(forwarded));
+    let proposals = submit::run(raft.clone(), lead.clone(), time.clone(), submissions);
+    spawn_until(&stopping, &shutdown, "proposals", proposals);
+    spawn_until(&stopping, &shutdown, "forwarded-proposals", forwarding.run(time.clone(), forwarded));
     let changes = Rounds { is_for_changes: true, ..rounds.clone() };
     spawn_until(&stopping, &shutdown, "change-rounds", changes.run(changing));
     spawn_until(&stopping, &shutdown, "read-rounds", rounds.run(waiters));
@@ -113,7 +115,7 @@ pub(super) async fn start_with<L: Log>(
         id,
         address,
         config,
-        steady: Steady::new(clock.clone()),
+        time,
         clock,
         bounded,
         findings: Findings::new(digests),

@@ -79,6 +79,7 @@ async fn proposal_errors_map_to_status_codes_and_retry_hints() {
     let rows = [
         (ProposeError::Unknown, (Code::DeadlineExceeded, false)),
         (ProposeError::NoLeader, (Code::Unavailable, true)),
+        (ProposeError::ClockSetBack, (Code::Unavailable, true)),
         (ProposeError::Overloaded, (Code::ResourceExhausted, true)),
         (ProposeError::TooLarge { bytes: 2 }, (Code::InvalidArgument, false)),
         (ProposeError::Rejected(limited.into()), (Code::ResourceExhausted, false)),

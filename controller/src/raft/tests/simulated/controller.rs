@@ -145,9 +145,12 @@ impl Shared {
             Ok((revision, _outcome)) => self.ledger.was_acknowledged(name, revision),
             // The write may have been applied, or may be applied later, so there is nothing to check.
             Err(ProposeError::Unknown) => {}
-            Err(ProposeError::NoLeader | ProposeError::Overloaded | ProposeError::TooNew) => {
-                self.ledger.was_not_proposed(name)
-            }
+            Err(
+                ProposeError::NoLeader
+                | ProposeError::Overloaded
+                | ProposeError::TooNew
+                | ProposeError::ClockSetBack,
+            ) => self.ledger.was_not_proposed(name),
             Err(
                 error @ (ProposeError::Rejected(_)
                 | ProposeError::DiskFull(_)
