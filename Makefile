@@ -33,7 +33,9 @@ test: ## formatting, lints and all tests
 vm: build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
 
-compat: build images ## run OpenTofu and CDK against `berth dev`; needs root
+compat: build images ## run the tests with large outside tools: OpenTofu, CDK and a Debian system; needs root
+	@deploy/setup.sh tests
+	@tests/run.sh --compat
 	@tests/compat/terraform.sh
 	@tests/compat/capacity.sh
 	@tests/compat/cdk.sh

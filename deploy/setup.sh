@@ -159,8 +159,6 @@ build_tools_of_tests() {
 bring_tools_of_tests() {
     # While the others are downloaded.
     build_tools_of_tests &
-    { ./conda-program.sh terraform-provider-aws=6.46.0 'terraform-provider-aws_v*' >/dev/null ||
-        say "Terraform's AWS provider could not be installed: the test that applies a stack will be skipped"; } &
     ./fetch.sh docker-registry docker-registry >/dev/null ||
         say "the image registry could not be fetched: the tests that need it will be skipped"
     ./fetch.sh busybox-static busybox >/dev/null ||

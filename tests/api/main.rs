@@ -2,12 +2,8 @@
 //!
 //! The checks are scripts in `clients/`, written in the client's own language, that exit with 0 or print what is wrong.
 //! Agents are simulated: behaviour inside containers is covered by the end-to-end tests.
-//!
-//! Tests start in the order of their names. Slow tests have names that sort early, so that they do not delay the end of
-//! the run.
 #![forbid(unsafe_code)]
 
-mod a_terraform;
 mod access;
 mod acme;
 mod audit;
@@ -30,6 +26,7 @@ mod schedules;
 mod sdk;
 mod stack_types;
 mod stacks;
+mod terraform;
 
 use std::time::Duration;
 

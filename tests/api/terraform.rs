@@ -1,4 +1,4 @@
-//! Tests with Terraform. The `a_` prefix of the module makes its long test start first.
+//! Tests with Terraform.
 
 use std::time::Duration;
 
