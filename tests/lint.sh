@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Lints and type-checks the Python, shell and JavaScript files that are not in tests/lint/exempt.txt.
+# Checks the licences and sources of the Rust dependencies against deny.toml.
 # The tools are installed into the build cache. If that fails, their checks are skipped, except under CI=true.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -60,6 +61,13 @@ if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck || deploy/f
     check '\.sh$' "$shellcheck" --external-sources
 else
     unavailable "shellcheck could not be installed"
+fi
+
+# Advisories are left to `cargo deny check`: they need the network, and change without a change to the code.
+if deny=$(deploy/conda-program.sh cargo-deny=0.19.0 cargo-deny); then
+    "$deny" --locked check --allow duplicate licenses bans sources || status=1
+else
+    unavailable "cargo-deny could not be installed"
 fi
 
 if install_node_linters; then
