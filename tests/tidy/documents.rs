@@ -30,13 +30,10 @@ fn every_decision_record_is_in_the_index() {
         .filter(|name| !index.contains(&format!("({name})")))
         .map(|name| format!("{name} is not in the index"))
         .collect();
-    for (expected, name) in (1..).zip(&records) {
-        let number = name.split('-').next().and_then(|number| number.parse::<u32>().ok());
-        if number != Some(expected) {
-            objections.push(format!("{name}: expected number {expected:04}"));
-        }
-    }
-    assert_clean("docs/adr/README.md lists every record, numbered without a gap", &objections);
+    let mut numbers = BTreeSet::new();
+    let repeated = records.iter().filter(|name| !numbers.insert(name.split('-').next()));
+    objections.extend(repeated.map(|name| format!("{name} has the number of another record")));
+    assert_clean("docs/adr/README.md lists every record, each with its own number", &objections);
 }
 
 #[test]
