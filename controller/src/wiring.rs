@@ -230,8 +230,10 @@ impl PeerSessions for PeerDoor {
         self.heard.unblocked(move |heard| heard.targets(&arn)).await
     }
 
-    fn store_metrics(&self, request: peer::StoreMetricsRequest) {
-        self.metrics.store(&request);
+    async fn store_metrics(&self, request: peer::StoreMetricsRequest) {
+        // Late samples are read from block files, which must not delay Raft.
+        let metrics = self.metrics.clone();
+        crate::compute::run_now(move || metrics.store(&request)).await;
     }
 
     async fn copy_metrics(

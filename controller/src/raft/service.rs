@@ -231,7 +231,7 @@ impl Peers for PeerService {
         &self,
         request: Request<StoreMetricsRequest>,
     ) -> Result<Response<StoreMetricsResponse>, Status> {
-        self.sessions.store_metrics(self.open(request)?);
+        self.sessions.store_metrics(self.open(request)?).await;
         Ok(Response::new(StoreMetricsResponse {}))
     }
 

@@ -44,7 +44,7 @@ pub trait Sessions: Send + Sync + 'static {
     fn hear_samples(&self, _news: News) {}
 
     /// Stores per-minute metrics on this controller.
-    fn store_metrics(&self, _request: berth_proto::peer::v1::StoreMetricsRequest) {}
+    async fn store_metrics(&self, _request: berth_proto::peer::v1::StoreMetricsRequest) {}
 
     /// Returns the local metrics of a two-hour block, for a controller that may lack them.
     async fn copy_metrics(

@@ -4,6 +4,8 @@
 //! The most recent hours are in memory, and in a journal that is replayed after a restart. Older data is in immutable
 //! files of two hours each (`block`). Data points that a controller had not written when it crashed are fetched from
 //! the other controllers (`copy`).
+//!
+//! Memory, the journal and copies always hold all samples of a minute, so storing them again counts no sample twice.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use berth_model::cloudwatch::histogram::Spread;
 use berth_model::cloudwatch::metric::{KEPT, Metric, Point, RESOLUTION, Source, Stats};
 use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1 as peer;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 mod block;
 mod chunk;
@@ -51,6 +53,9 @@ struct Inner {
     /// Lock order: take this lock alone or before `head`. It is separate, so that disk writes do not block other users
     /// of the store.
     journal: Mutex<Option<Journal>>,
+    /// The first minute after the newest block file. Whoever reads both block files and `head` holds the read lock, so
+    /// that no data point moves from memory to a file in between. Lock order: after `journal` and before `head`.
+    blocks_end: RwLock<u32>,
 }
 
 /// The in-memory part of the metric store.
@@ -73,6 +78,9 @@ struct Head {
     /// built-in metrics at index 1.
     looked_for_room: [u32; 2],
 }
+
+/// Data points that were read from block files, keyed by metric and minute.
+type OnDisk = BTreeMap<Key, BTreeMap<u32, Stats>>;
 
 /// How new samples combine with the samples already stored for the same minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +105,15 @@ fn time(minute: u32) -> Timestamp {
     Timestamp::from_unix_ms(i64::from(minute) * 60_000)
 }
 
+fn key_of(point: &peer::MetricPoint) -> Key {
+    let metric = Metric {
+        namespace: point.namespace.clone(),
+        name: point.name.clone(),
+        dimensions: point.dimensions.clone().into_iter().collect(),
+    };
+    Key { region: point.region.clone(), metric, unit: point.unit.clone() }
+}
+
 // === impl MetricStore ===
 
 impl MetricStore {
@@ -113,7 +130,9 @@ impl MetricStore {
             }
         });
         head.quotas = Quotas::of(head.known.keys());
-        Self(Arc::new(Inner { folder, head: Mutex::new(head), journal: Mutex::new(journal) }))
+        let newest = folder.as_ref().and_then(|folder| maintenance::blocks(folder).ok()?.pop_last());
+        let blocks_end = RwLock::new(newest.map_or(0, |(number, _)| (number + 1) * MINUTES));
+        Self(Arc::new(Inner { folder, head: Mutex::new(head), journal: Mutex::new(journal), blocks_end }))
     }
 
     /// Returns the metrics of the named region. Adds a warning for the client if this controller is still copying data
@@ -128,8 +147,30 @@ impl MetricStore {
     /// Stores data points. Returns how many were dropped because their metric would exceed a quota.
     pub fn store(&self, request: &peer::StoreMetricsRequest) -> usize {
         let mode = if request.is_whole { Mode::Replace } else { Mode::Add };
+        let blocks_end = self.0.blocks_end.read();
+        let late = request.points.iter().filter(|point| mode == Mode::Add && point.minute < *blocks_end);
+        let on_disk = self.read_from_blocks(late);
         let mut head = self.0.head.lock();
-        request.points.iter().filter(|point| !head.note(point, mode)).count()
+        request.points.iter().filter(|point| !head.note(point, mode, &on_disk)).count()
+    }
+
+    /// Returns what the block files hold for the metrics and minutes of `points`. Reads each chunk only once.
+    fn read_from_blocks<'a>(&self, points: impl Iterator<Item = &'a peer::MetricPoint>) -> OnDisk {
+        let mut found = OnDisk::new();
+        let Some(folder) = &self.0.folder else { return found };
+        let mut wanted: BTreeMap<(u32, Key), Vec<u32>> = BTreeMap::new();
+        for point in points {
+            wanted.entry((point.minute / MINUTES, key_of(point))).or_default().push(point.minute % MINUTES);
+        }
+        for ((number, key), minutes) in wanted {
+            let read = Block::open(&folder.join(number.to_string())).and_then(|block| block.read(&key));
+            let read = read.unwrap_or_default().into_iter().filter(|(minute, _)| minutes.contains(minute));
+            found
+                .entry(key)
+                .or_default()
+                .extend(read.map(|(minute, stats)| (number * MINUTES + minute, stats)));
+        }
+        found
     }
 
     /// Returns a metric's data points for the minutes `from..until`.
@@ -138,6 +179,7 @@ impl MetricStore {
         if from >= until {
             return found;
         }
+        let _blocks_end = self.0.blocks_end.read();
         if let Some(folder) = &self.0.folder {
             let blocks = maintenance::blocks(folder).unwrap_or_default();
             for (number, path) in blocks.range(from / MINUTES..=until / MINUTES) {
@@ -164,20 +206,25 @@ impl std::fmt::Debug for MetricStore {
 // === impl Head ===
 
 impl Head {
-    fn note(&mut self, point: &peer::MetricPoint, mode: Mode) -> bool {
-        let metric = Metric {
-            namespace: point.namespace.clone(),
-            name: point.name.clone(),
-            dimensions: point.dimensions.clone().into_iter().collect(),
-        };
-        let key = Key { region: point.region.clone(), metric, unit: point.unit.clone() };
-        let stats = Stats { count: point.count, sum: point.sum, min: point.min, max: point.max };
+    fn note(&mut self, point: &peer::MetricPoint, mode: Mode, on_disk: &OnDisk) -> bool {
+        let key = key_of(point);
+        let mut stats = Stats { count: point.count, sum: point.sum, min: point.min, max: point.max };
         if !self.known.contains_key(&key) && !self.has_room(&key, point.minute) {
             return false;
+        }
+        // A minute in memory replaces the one in a block file, so it must start with the file's samples.
+        if let Some(earlier) = on_disk.get(&key).and_then(|minutes| minutes.get(&point.minute))
+            && self.in_memory(&key, point.minute).is_none()
+        {
+            stats = earlier.and(stats);
         }
         let now = self.put(&key, point.minute, stats, mode);
         self.unwritten.push((key, point.minute, now));
         true
+    }
+
+    fn in_memory(&self, key: &Key, minute: u32) -> Option<Stats> {
+        self.recent.get(key)?.get(&minute).copied()
     }
 
     /// Returns whether the quota has room for a new metric. If the quota is full, first evicts per-task metrics,

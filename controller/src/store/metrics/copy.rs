@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use berth_model::cloudwatch::metric::Stats;
 use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::peer::v1 as peer;
@@ -85,12 +84,12 @@ impl MetricStore {
     pub(super) fn complete(&self, key: &Key, block: u32, minutes: Minutes) {
         let first = block * MINUTES;
         let known = self.minutes(key, first, first + MINUTES);
-        let is_more =
-            |minute: &u32, stats: &Stats| known.get(minute).is_none_or(|known| known.count < stats.count);
         let mut head = self.0.head.lock();
         for (at, stats) in minutes {
             let minute = first + at;
-            if is_more(&minute, &stats) {
+            // Samples may have arrived since `known` was read.
+            let own = head.in_memory(key, minute).or_else(|| known.get(&minute).copied());
+            if own.is_none_or(|own| own.count < stats.count) {
                 head.put(key, minute, stats, Mode::Replace);
                 head.unwritten.push((key.clone(), minute, stats));
             }

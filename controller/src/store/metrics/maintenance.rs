@@ -20,8 +20,8 @@ use crate::budget::Space;
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The maximum delay, in minutes, with which a data point may arrive. A block file is written only after this delay has
-/// passed.
+/// How many minutes after its end a block file is written. A data point that arrives even later causes the file to be
+/// rewritten.
 const LATE: u32 = 60;
 /// The minimum interval between log messages about failed disk writes.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
@@ -108,14 +108,21 @@ impl MetricStore {
             None => Ok(()),
         };
         if let Err(error) = written {
-            self.0.head.lock().unwritten.extend(unwritten);
+            // On replay the last record of a minute wins, so these go before any that arrived in the meantime.
+            let mut head = self.0.head.lock();
+            let newer = std::mem::replace(&mut head.unwritten, unwritten);
+            head.unwritten.extend(newer);
             return Err(error);
         }
         let open = now.saturating_sub(LATE) / MINUTES;
         let closing = self.0.head.lock().closing(open);
         if !closing.is_empty() {
             close(folder, closing)?;
-            let left = self.0.head.lock().after(open);
+            let left = {
+                let mut blocks_end = self.0.blocks_end.write();
+                *blocks_end = (*blocks_end).max(open * MINUTES);
+                self.0.head.lock().after(open)
+            };
             *journal = Some(Journal::replace(&folder.join(JOURNAL), &left)?);
         }
         self.0.head.lock().expire(oldest);
@@ -163,9 +170,13 @@ impl Head {
     }
 
     /// Drops the in-memory data points that belong to blocks before the block `open`, and returns the remaining ones as
-    /// journal records.
+    /// journal records. Data points that arrived while the block files were being written stay, because the files may
+    /// lack them.
     fn after(&mut self, open: u32) -> Vec<Record> {
         self.recent.values_mut().for_each(|minutes| *minutes = minutes.split_off(&(open * MINUTES)));
+        for (key, minute, stats) in self.unwritten.iter().filter(|(_, minute, _)| *minute < open * MINUTES) {
+            self.recent.entry(key.clone()).or_default().insert(*minute, *stats);
+        }
         self.recent.retain(|_, minutes| !minutes.is_empty());
         let left = self.recent.iter().flat_map(|(key, minutes)| {
             minutes.iter().map(move |(minute, stats)| (key.clone(), *minute, *stats))
@@ -179,5 +190,29 @@ impl Head {
         self.expire(oldest);
         self.recent.values_mut().for_each(|minutes| minutes.retain(|minute, _| *minute >= oldest));
         self.recent.retain(|_, minutes| !minutes.is_empty());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::peer::v1::{MetricPoint, StoreMetricsRequest};
+
+    use super::*;
+
+    #[test]
+    fn a_sample_that_arrives_while_its_block_is_written_goes_into_the_next_write() {
+        let store = MetricStore::open(None);
+        let point = MetricPoint { minute: 5, count: 1.0, ..MetricPoint::default() };
+        let request = StoreMetricsRequest { points: vec![point], is_whole: false };
+        let counts = || -> Vec<f64> {
+            let metrics = store.0.head.lock().closing(1).into_values().flat_map(BTreeMap::into_values);
+            metrics.flat_map(BTreeMap::into_values).map(|stats| stats.count).collect()
+        };
+        store.store(&request);
+        store.0.head.lock().unwritten.clear();
+        assert_eq!(counts(), [1.0]);
+        store.store(&request);
+        store.0.head.lock().after(1);
+        assert_eq!(counts(), [2.0]);
     }
 }

@@ -53,6 +53,28 @@ fn data_points_in_blocks_and_in_the_journal_survive_a_restart() {
 }
 
 #[test]
+fn a_late_sample_is_added_once_to_a_minute_in_a_block_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, then) = (MetricStore::open(Some(folder.path())), NOW - 600);
+    add(&store, vec![point("orders", then, 1.0)]);
+    store.tidy(NOW).unwrap();
+    add(&store, vec![point("orders", then, 2.0), point("orders", then, 4.0)]);
+    add(&store, vec![point("orders", then, 8.0)]);
+    assert_eq!(sums(&store, "orders"), [(then, 15.0)]);
+    store.tidy(NOW).unwrap();
+    let again = MetricStore::open(Some(folder.path()));
+    add(&again, vec![point("orders", then, 16.0)]);
+    assert_eq!(sums(&again, "orders"), [(then, 31.0)]);
+    // Another controller that has the same five samples.
+    let copied = vec![(then % MINUTES, Stats { count: 5.0, sum: 31.0, min: 1.0, max: 16.0 })];
+    again.complete(&key_of(&point("orders", then, 0.0)), then / MINUTES, copied);
+    again.tidy(NOW).unwrap();
+    assert_eq!(sums(&again, "orders"), [(then, 31.0)]);
+    again.store(&StoreMetricsRequest { points: vec![point("orders", then, 3.0)], is_whole: true });
+    assert_eq!(sums(&again, "orders"), [(then, 3.0)], "a whole minute still replaces the stored one");
+}
+
+#[test]
 fn metrics_of_stopped_tasks_are_evicted_for_running_tasks() {
     let folder = tempfile::tempdir().unwrap();
     let store = MetricStore::open(Some(folder.path()));
