@@ -1,6 +1,8 @@
-//! Unpacks a tar archive from a container. The archive is untrusted: nothing is written outside the destination, and
-//! symbolic links whose target path is outside the copied tree are skipped.
+//! Unpacks a tar archive from a container. The archive is untrusted: nothing is written outside the destination or
+//! through a symbolic link, links that point outside the copied tree are skipped, and setuid and setgid bits are
+//! cleared.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
@@ -8,6 +10,10 @@ use tar::{Archive, EntryType};
 use tokio::sync::mpsc;
 
 use crate::failure::{Failure, OrUsage as _};
+
+/// The setuid and setgid bits. The copy belongs to the local user, so they would let others run the container's programs
+/// as that user.
+const SET_ID_BITS: u32 = 0o6000;
 
 /// The chunks of the incoming archive.
 type Chunks = mpsc::Receiver<io::Result<Vec<u8>>>;
@@ -43,26 +49,44 @@ fn write(reader: Reader, local: &Path) -> io::Result<Vec<PathBuf>> {
 fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<PathBuf>)> {
     let mut archive = Archive::new(reader);
     archive.set_preserve_permissions(true);
+    archive.set_mask(SET_ID_BITS);
     archive.set_overwrite(true);
-    let (mut top, mut left_out, mut directories) = (None, Vec::new(), Vec::new());
+    let (mut top, mut left_out) = (None, Vec::new());
+    let (mut files, mut symlinks, mut directories) = (BTreeSet::new(), Vec::new(), Vec::new());
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
         top = top.or_else(|| path.components().next().map(|first| PathBuf::from(first.as_os_str())));
+        let Some(path) = relative(&path) else {
+            left_out.push(path);
+            continue;
+        };
+        check_parents(root, &path)?;
+        // A hard link to anything else could expose a local file, or give a symbolic link a new place to start from.
+        let source = entry.link_name()?.and_then(|source| relative(&source));
+        let links_to_copied_file = source.is_some_and(|source| files.contains(&source));
         match entry.header().entry_type() {
-            // Directories are unpacked last, because their mode may be read-only.
-            EntryType::Directory => directories.push(entry),
-            EntryType::Symlink if leads_out(&path, entry.link_name()?.as_deref()) => left_out.push(path),
-            EntryType::Regular
-            | EntryType::Continuous
-            | EntryType::GNUSparse
-            | EntryType::Symlink
-            | EntryType::Link => {
-                if !entry.unpack_in(root)? {
-                    left_out.push(path);
-                }
+            // A directory gets its mode last, because it may be read-only.
+            EntryType::Directory => {
+                std::fs::create_dir_all(root.join(&path))?;
+                directories.push(entry);
+            }
+            // Where a symbolic link points depends on the directories, so it waits until they all exist.
+            EntryType::Symlink => symlinks.push((path, entry)),
+            EntryType::Link if !links_to_copied_file => left_out.push(path),
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse | EntryType::Link => {
+                entry.unpack_in(root)?;
+                files.insert(path);
             }
             _ => left_out.push(path),
+        }
+    }
+    for (path, mut symlink) in symlinks {
+        check_parents(root, &path)?;
+        if leads_out(root, &path, symlink.link_name()?.as_deref()) {
+            left_out.push(path);
+        } else {
+            symlink.unpack_in(root)?;
         }
     }
     directories.sort_by(|one, other| other.path_bytes().cmp(&one.path_bytes()));
@@ -72,17 +96,40 @@ fn entries(reader: Reader, root: &Path) -> io::Result<(Option<PathBuf>, Vec<Path
     Ok((top, left_out))
 }
 
-/// Returns whether the target path of a symbolic link is outside the copied tree.
-fn leads_out(link: &Path, target: Option<&Path>) -> bool {
-    let Some(target) = target else { return true };
-    let mut depth = 0_usize;
-    let within = link.parent().unwrap_or_else(|| Path::new("")).join(target);
-    for component in within.components() {
+/// Returns where an entry is unpacked, relative to the destination. Returns `None` if its path contains `..`.
+fn relative(path: &Path) -> Option<PathBuf> {
+    let names = path.components().filter(|component| matches!(component, Component::Normal(_)));
+    path.components().all(|component| component != Component::ParentDir).then(|| names.collect())
+}
+
+/// Returns an error if writing to `path` would follow a symbolic link below `root`.
+fn check_parents(root: &Path, path: &Path) -> io::Result<()> {
+    if path.parent().is_some_and(|parent| has_symlink(root, parent)) {
+        return Err(io::Error::other(format!("{} is inside a symbolic link", path.display())));
+    }
+    Ok(())
+}
+
+/// Returns whether `path`, or one of its parents below `root`, is a symbolic link.
+fn has_symlink(root: &Path, path: &Path) -> bool {
+    path.ancestors().any(|part| !part.as_os_str().is_empty() && root.join(part).is_symlink())
+}
+
+/// Returns whether a symbolic link at `link` could point outside the copied tree.
+fn leads_out(root: &Path, link: &Path, target: Option<&Path>) -> bool {
+    let (Some(target), Some(parent)) = (target, link.parent()) else { return true };
+    // `..` leads to the parent only from a real directory. Any other name may be, or later become, a symbolic link.
+    let is_directory =
+        |path: &Path| parent.starts_with(path) || (root.join(path).is_dir() && !has_symlink(root, path));
+    let mut reached = parent.to_owned();
+    for component in target.components() {
         match component {
-            Component::Normal(_) => depth += 1,
+            Component::Normal(name) => reached.push(name),
             Component::CurDir => {}
             // `..` must not climb out of the archive's top-level directory.
-            Component::ParentDir if depth > 1 => depth -= 1,
+            Component::ParentDir if reached.components().count() > 1 && is_directory(&reached) => {
+                reached.pop();
+            }
             Component::ParentDir | Component::RootDir | Component::Prefix(_) => return true,
         }
     }
@@ -158,6 +205,64 @@ mod tests {
         assert_eq!((mode("top"), mode("top/run"), mode("top/inside")), (0o750, 0o751, 0o751));
         assert_eq!(left_out, ["top/outside", "top/root", "top/beside"].map(PathBuf::from));
         assert!(!folder.path().join("top/outside").is_symlink());
+    }
+
+    #[test]
+    fn setuid_and_setgid_bits_are_cleared() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let folder = tempfile::tempdir().unwrap();
+        let chunks = archive(|builder| {
+            directory(builder, "top/", 0o3777);
+            file(builder, "top/run", 0o6755);
+        });
+        unpack(chunks, folder.path()).unwrap();
+        let mode = |path: &str| folder.path().join(path).metadata().unwrap().permissions().mode() & 0o7777;
+        assert_eq!((mode("top"), mode("top/run")), (0o1777, 0o755));
+    }
+
+    #[test]
+    fn links_that_leave_the_copy_through_other_links_are_skipped() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("local"), "mine").unwrap();
+        let chunks = archive(|builder| {
+            link(builder, "top/early", "sub/up/../local");
+            link(builder, "top/sub/up", "..");
+            link(builder, "top/late", "sub/up/../local");
+            link(builder, "top/inside", "empty/../run");
+            directory(builder, "top/empty/", 0o755);
+            file(builder, "top/run", 0o644);
+            for (path, source) in
+                [("top/same", "top/run"), ("top/moved", "top/sub/up"), ("top/taken", "local")]
+            {
+                let mut header = tar::Header::new_gnu();
+                header.set_entry_type(EntryType::Link);
+                header.set_size(0);
+                builder.append_link(&mut header, path, source).unwrap();
+            }
+        });
+        let left_out = unpack(chunks, folder.path()).unwrap();
+        assert_eq!(left_out, ["top/moved", "top/taken", "top/early", "top/late"].map(PathBuf::from));
+        for path in ["top/inside", "top/same", "top/sub/up/run"] {
+            assert_eq!(std::fs::read(folder.path().join(path)).unwrap(), b"text", "{path}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_written_through_a_symlink_of_the_archive() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("local")).unwrap();
+        let with_file = archive(|builder| {
+            link(builder, "one", "local");
+            file(builder, "one/run", 0o644);
+        });
+        let with_link = archive(|builder| {
+            link(builder, "two", "local");
+            link(builder, "two/link", "run");
+        });
+        for chunks in [with_file, with_link] {
+            assert!(unpack(chunks, folder.path()).is_err());
+            assert_eq!(std::fs::read_dir(folder.path().join("local")).unwrap().count(), 0);
+        }
     }
 
     #[test]
