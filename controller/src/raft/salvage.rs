@@ -81,12 +81,33 @@ pub enum SalvageError {
 // === impl Salvage ===
 
 impl Salvage {
-    /// Returns the command-line flag that requests this kind of recovery.
+    /// Returns the command-line flags that request this kind of recovery. The recovery marker starts with them.
     fn flag(&self) -> &'static str {
         match self {
             Self::Survivor => "--recover",
-            Self::Backup(_) | Self::Either(_) => "--restore",
+            Self::Backup(_) => "--restore",
+            // The restored controller has data at its next start, where `--recover` would take effect unless it is
+            // recorded too.
+            Self::Either(_) => "--recover --restore",
         }
+    }
+
+    /// Returns the recovery that a start with these flags must perform, or `None` if the recovery marker in `dir`
+    /// records it as done.
+    fn pending(&self, dir: &Path, has_log: bool) -> Option<&Self> {
+        let source = match self {
+            Self::Either(_) if has_log => &Self::Survivor,
+            source => source,
+        };
+        let done = fs::read_to_string(dir.join(DONE)).unwrap_or_default();
+        // A start without `--recover` re-enables that flag, even if `--restore` is still set.
+        if has_log && matches!(source, Self::Backup(_)) && done.starts_with(Self::Survivor.flag()) {
+            forget(dir);
+        }
+        let own_flag = if matches!(source, Self::Survivor) { "--recover" } else { "--restore" };
+        // Recovery marker files of older Berth releases start with `revision`, and do not name the command-line flag.
+        let is_done = done.contains(own_flag) || done.starts_with("revision");
+        (!is_done).then_some(source)
     }
 }
 
@@ -115,19 +136,13 @@ pub(super) async fn run(
     peers: &Peers,
 ) -> Result<(), StartError> {
     let has_log = dir.join("raft").exists();
-    let source = match source {
-        Salvage::Either(_) if has_log => &Salvage::Survivor,
-        source => source,
-    };
-    let done = fs::read_to_string(dir.join(DONE)).unwrap_or_default();
-    // Recovery marker files of older Berth releases start with `revision`, and do not name the command-line flag.
-    if done.starts_with(source.flag()) || done.starts_with("revision") {
+    let Some(source) = source.pending(dir, has_log) else {
         info!(
             flag = source.flag(),
             "the cluster was already recovered; restart this controller without the flag before using it again"
         );
         return Ok(());
-    }
+    };
     let before = Standing::read(dir);
     let (state, generation) = match source {
         Salvage::Backup(file) | Salvage::Either(file) if has_log => {
@@ -294,4 +309,33 @@ fn next_revision(state: &Installation, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
     let skipped = state.revision() + REVISIONS_SKIPPED;
     if now > state.newest() && by_clock > state.revision() { by_clock } else { by_clock.max(skipped) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a data directory whose marker records a recovery from `source`.
+    fn recovered(source: &Salvage) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(DONE), format!("{} at revision 7\n", source.flag())).unwrap();
+        dir
+    }
+
+    #[test]
+    fn a_restart_with_the_same_flags_does_not_recover_again() {
+        for source in [Salvage::Survivor, Salvage::Backup("file".into()), Salvage::Either("file".into())] {
+            assert_eq!(source.pending(recovered(&source).path(), true), None, "{source:?}");
+        }
+    }
+
+    #[test]
+    fn recover_works_again_after_a_start_with_only_restore() {
+        let (restore, both) = (Salvage::Backup("file".into()), Salvage::Either("file".into()));
+        for source in [&Salvage::Survivor, &restore, &both] {
+            let dir = recovered(source);
+            restore.pending(dir.path(), true);
+            assert_eq!(both.pending(dir.path(), true), Some(&Salvage::Survivor), "{source:?}");
+        }
+    }
 }
