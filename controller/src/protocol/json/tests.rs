@@ -54,6 +54,29 @@ fn zero_values_are_present_and_null_or_unknown_fields_are_absent() {
 }
 
 #[test]
+fn a_default_map_value_is_written_with_its_own_type() {
+    // Each row: a message, and a document with a map whose value is the default of its type.
+    let rows = [
+        ("berth.cloudwatch.v1.Datapoint", json!({"ExtendedStatistics": {"p99": 0.0}})),
+        ("berth.ssm.v1.StartSessionRequest", json!({"Parameters": {"a": []}})),
+        ("berth.sns.v1.PublishRequest", json!({"MessageAttributes": {"a": {}}})),
+        ("berth.ecs.v1.LogConfiguration", json!({"options": {"a": ""}})),
+    ];
+    for (name, expected) in rows {
+        let (field, map) = expected.as_object().unwrap().iter().next().unwrap();
+        let key = map.as_object().unwrap().keys().next().unwrap();
+        // Encode the entry as prost does: with its key, and without its value.
+        let (mut entry, mut bytes) = (Vec::new(), Vec::new());
+        prost::encoding::string::encode(1, key, &mut entry);
+        let number = descriptor(name).get_field_by_json_name(field).unwrap().number();
+        prost::encoding::bytes::encode(number, &entry, &mut bytes);
+        let mut document = Vec::new();
+        write(Schema::get().message(name).unwrap(), &bytes, Times::EpochSeconds, &mut document).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&document).unwrap()[field], *map, "{name}");
+    }
+}
+
+#[test]
 fn an_empty_list_differs_from_an_absent_one_in_an_update() {
     let given: pb::UpdateServiceRequest =
         from_json("UpdateServiceRequest", &json!({"placementStrategy": []})).unwrap();

@@ -216,14 +216,9 @@ impl Writer {
         }
         text(&String::from_utf8_lossy(key), out);
         out.push(b':');
-        match value {
-            Some(mut value) => self.single(shape, &mut value, out, |_| {}),
-            // Protobuf omits default values, so a missing map value is written as the empty string.
-            None => {
-                text("", out);
-                Ok(())
-            }
-        }
+        // Protobuf omits a default value. Zero bytes encode the default of every type, and a double needs eight.
+        let mut value = value.unwrap_or(&[0; 8]);
+        self.single(shape, &mut value, out, |_| {})
     }
 }
 
