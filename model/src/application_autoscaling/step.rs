@@ -118,7 +118,7 @@ impl Steps {
     /// Returns the new task count, given the current `capacity` and the metric's signed `distance` from the alarm
     /// threshold.
     pub fn apply(&self, capacity: u32, distance: f64) -> u32 {
-        let Some(step) = self.steps.iter().find(|step| step.holds(distance)) else { return capacity };
+        let Some(step) = self.step_at(distance) else { return capacity };
         let adjustment = i64::from(step.adjustment);
         let capacity = i64::from(capacity);
         let count = match self.adjustment {
@@ -131,7 +131,16 @@ impl Steps {
 
     /// Returns whether any step applies when the metric is `distance` from the alarm threshold.
     pub fn covers(&self, distance: f64) -> bool {
-        self.steps.iter().any(|step| step.holds(distance))
+        self.step_at(distance).is_some()
+    }
+
+    /// Returns the step for a metric at `distance` from the alarm threshold. The threshold itself belongs both to a step
+    /// that ends at it and to one that starts at it, and the latter wins. Source: Application Auto Scaling API,
+    /// `StepAdjustment`.
+    fn step_at(&self, distance: f64) -> Option<&Step> {
+        let ends_at_threshold = |step: &&Step| distance == 0.0 && step.upper == Some(0.0);
+        let step = self.steps.iter().find(|step| step.holds(distance));
+        step.or_else(|| self.steps.iter().find(ends_at_threshold))
     }
 
     /// Aggregates the alarm's latest data points into one value, and returns that value's signed distance from the
@@ -206,6 +215,21 @@ mod tests {
         ];
         for (steps, capacity, metric, expected) in rows {
             assert_eq!(steps.apply(capacity, metric - 50.0), expected, "{capacity} at {metric}");
+        }
+    }
+
+    #[test]
+    fn a_metric_equal_to_the_threshold_matches_a_step_on_either_side() {
+        let (below, above) = ((BELOW, 0.0, -1), (0.0, ABOVE, 1));
+        let rows =
+            [(vec![below], 4), (vec![above], 6), (vec![below, above], 6), (vec![(BELOW, -1.0, -1)], 5)];
+        for (intervals, expected) in rows {
+            let policy = steps(Adjustment::Change, &intervals);
+            assert_eq!(
+                (policy.apply(5, 0.0), policy.covers(0.0)),
+                (expected, expected != 5),
+                "{intervals:?}"
+            );
         }
     }
 
