@@ -117,7 +117,11 @@ pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> A
         if of.id != listener.id {
             return Err(ApiError::invalid("All rules must belong to the same listener"));
         }
+        let before = rules.len();
         rules.retain(|_, known| known.id != rule.id);
+        if rules.len() == before {
+            return Err(ApiError::invalid(format!("Rule '{}' is specified more than once", pair.rule_arn())));
+        }
         moved.push((priority(pair.priority)?, rule.clone()));
     }
     for (priority, rule) in moved {

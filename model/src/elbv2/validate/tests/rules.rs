@@ -118,6 +118,8 @@ fn rules_swap_priorities_in_one_call() {
     assert_eq!(first.conditions[0].patterns, ["/2"]);
     let onto = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 1)] };
     assert!(verdict(rule::set_priorities(&onto, &world.state)).starts_with("PriorityInUse"));
+    let twice = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 3), pair(&one, 4)] };
+    assert!(verdict(rule::set_priorities(&twice, &world.state)).contains("is specified more than once"));
 }
 
 #[test]
