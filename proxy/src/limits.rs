@@ -99,7 +99,8 @@ pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 /// timeout" and "HTTP/2".
 pub(crate) const STREAMS: u32 = 128;
 
-/// The size of the buffer for undelivered access log lines. Further lines are dropped, and their number is logged.
+/// The size of the buffer for undelivered access log lines. When it is full, the load balancer with the most lines loses
+/// its newest, and their number is logged.
 pub(crate) const ACCESS_LOG_BYTES: usize = 16 << 20;
 /// The maximum size of a batch of access log lines. A controller accepts batches of twice this size.
 pub(crate) const ACCESS_LOG_BATCH_BYTES: usize = 512 << 10;

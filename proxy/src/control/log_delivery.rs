@@ -37,6 +37,8 @@ struct Waiting {
     lines: BTreeMap<String, VecDeque<AccessLogLine>>,
     bytes: usize,
     written: u64,
+    /// The load balancer whose lines were taken last.
+    last_taken: String,
 }
 
 /// Sends access log lines to any controller that responds.
@@ -53,12 +55,17 @@ pub(crate) struct Courier {
 // === impl Lines ===
 
 impl Lines {
-    /// Buffers a line. If the buffer is full, the line is dropped and counted, and the count is logged later.
+    /// Buffers a line. If the buffer is full, the load balancer with the most lines loses its newest. Dropped lines are
+    /// counted, and the count is logged later.
     pub(crate) fn write(&self, balancer: &str, at_ms: i64, text: String) {
         let mut waiting = self.waiting.lock();
-        if waiting.bytes + text.len() > limits::ACCESS_LOG_BYTES {
+        while waiting.bytes + text.len() > limits::ACCESS_LOG_BYTES {
             self.lost.fetch_add(1, Ordering::Relaxed);
-            return;
+            let own = waiting.lines.get(balancer).map_or(0, VecDeque::len);
+            let longest = waiting.lines.values_mut().max_by_key(|lines| lines.len());
+            let dropped = longest.filter(|lines| lines.len() > own + 1).and_then(VecDeque::pop_back);
+            let Some(dropped) = dropped else { return };
+            waiting.bytes -= dropped.text.len();
         }
         waiting.bytes += text.len();
         waiting.written += 1;
@@ -69,22 +76,25 @@ impl Lines {
         }
     }
 
-    /// Removes and returns a batch of lines of one load balancer.
+    /// Removes and returns a batch of lines of one load balancer. Load balancers take turns, so that one with many lines,
+    /// or whose lines cannot be stored, does not hold up the others.
     fn take(&self) -> Option<(String, Vec<AccessLogLine>)> {
         let mut waiting = self.waiting.lock();
-        let mut entry = waiting.lines.first_entry()?;
+        let next = waiting.lines.keys().find(|balancer| **balancer > waiting.last_taken);
+        let balancer = next.or_else(|| waiting.lines.keys().next())?.clone();
+        let lines = waiting.lines.get_mut(&balancer)?;
         let (mut taken, mut bytes) = (Vec::new(), 0);
-        while let Some(line) = entry.get_mut().pop_front() {
+        while let Some(line) = lines.pop_front() {
             bytes += line.text.len();
             taken.push(line);
             if bytes >= limits::ACCESS_LOG_BATCH_BYTES || taken.len() >= limits::ACCESS_LOG_BATCH {
                 break;
             }
         }
-        let balancer = entry.key().clone();
-        if entry.get().is_empty() {
-            entry.remove();
+        if lines.is_empty() {
+            waiting.lines.remove(&balancer);
         }
+        waiting.last_taken.clone_from(&balancer);
         waiting.bytes -= bytes;
         Some((balancer, taken))
     }
@@ -192,5 +202,15 @@ mod tests {
         let long = "x".repeat(limits::ACCESS_LOG_BYTES / 4);
         (0..6).for_each(|_| lines.write("b", 9, long.clone()));
         assert_eq!((lines.lost.load(Ordering::Relaxed), texts(&lines).len()), (2, 1));
+    }
+
+    #[test]
+    fn a_busy_load_balancer_takes_neither_all_of_the_buffer_nor_every_turn() {
+        let (lines, long) = (Lines::default(), "x".repeat(limits::ACCESS_LOG_BYTES / 4));
+        (0..4).for_each(|_| lines.write("busy", 7, long.clone()));
+        lines.write("quiet", 7, "1".to_owned());
+        let turns: Vec<String> = std::iter::from_fn(|| lines.take()).map(|(balancer, _)| balancer).collect();
+        assert_eq!(turns, ["busy", "quiet", "busy", "busy"]);
+        assert_eq!(lines.lost.load(Ordering::Relaxed), 1);
     }
 }
