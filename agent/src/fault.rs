@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::controllers::Controllers;
 use crate::engine;
-use crate::limits::{FAULT_PERIOD, FAULT_TIMEOUT};
+use crate::limits::{FAULT_PERIOD, FAULT_RETRY, FAULT_TIMEOUT};
 use crate::manifest::DesiredTask;
 use crate::network::INSIDE;
 use crate::network::namespace::Namespace;
@@ -116,27 +116,7 @@ impl Faults {
     /// Removes the faults that stopped tasks left in the host's network namespace, until shutdown. The faults of active
     /// tasks stay.
     pub(crate) async fn run(&self, engine: engine::Handle, token: CancellationToken) {
-        let mut told = String::new();
-        loop {
-            let are_left = match self.sweep(&engine).await {
-                Ok(are_left) => are_left,
-                Err(error) => {
-                    // Do not log the same error repeatedly.
-                    if error != told {
-                        tracing::info!(error, "cannot check the host's network for leftover injected faults");
-                        told = error;
-                    }
-                    false
-                }
-            };
-            let next = async {
-                if are_left { tokio::time::sleep(FAULT_PERIOD).await } else { self.begun.notified().await }
-            };
-            // Cancel-safe: leftover faults are found again when the agent next starts.
-            if token.run_until_cancelled(next).await.is_none() {
-                return;
-            }
-        }
+        sweep_until_shutdown(|| self.sweep(&engine), &self.begun, &token).await;
     }
 
     /// Removes the faults of stopped tasks from the host's network namespace. Returns whether it found any faults of
@@ -156,6 +136,38 @@ impl Faults {
             tracing::info!("removed injected network faults of stopped tasks");
         }
         Ok(observed.chains.keys().any(|table| table.starts_with(&self.prefix)))
+    }
+}
+
+/// Calls `sweep` whenever `begun` is notified, and repeats it for as long as it finds faults or fails.
+async fn sweep_until_shutdown<F: Future<Output = Result<bool, String>>>(
+    mut sweep: impl FnMut() -> F,
+    begun: &Notify,
+    token: &CancellationToken,
+) {
+    let mut told = String::new();
+    loop {
+        let delay = match sweep().await {
+            Ok(are_left) => are_left.then_some(FAULT_PERIOD),
+            Err(error) => {
+                // Do not log the same error repeatedly.
+                if error != told {
+                    tracing::info!(error, "cannot check the host's network for leftover injected faults");
+                    told = error;
+                }
+                Some(FAULT_RETRY)
+            }
+        };
+        let next = async {
+            match delay {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => begun.notified().await,
+            }
+        };
+        // Cancel-safe: leftover faults are found again when the agent next starts.
+        if token.run_until_cancelled(next).await.is_none() {
+            return;
+        }
     }
 }
 

@@ -106,6 +106,15 @@ async fn sweep_removes_a_stopped_tasks_faults_and_keeps_the_others() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_failed_sweep_is_retried_until_no_fault_is_left() {
+    let mut results = vec![Ok(true), Err("nft failed".to_owned()), Ok(true), Ok(false), Ok(true)].into_iter();
+    let (begun, token) = (Notify::new(), CancellationToken::new());
+    let sweeps = sweep_until_shutdown(|| std::future::ready(results.next().unwrap()), &begun, &token);
+    assert!(timeout(FAULT_RETRY * 10, sweeps).await.is_err(), "it runs until shutdown");
+    assert_eq!(results.len(), 1, "it rests after the sweep that found nothing");
+}
+
 #[tokio::test]
 async fn a_partly_applied_fault_is_rolled_back() {
     in_a_network(|| async {
