@@ -16,7 +16,8 @@ use crate::profile::Profiles;
 /// Open the web console and log in
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The login link is valid once, for one minute. You can open it on any machine that reaches the controller.
+The login link is valid for one minute, once on each controller. You can open it on any machine that reaches
+the controller. Keep it secret even after you have used it.
 
 Examples:
   berth console
