@@ -21,7 +21,7 @@ use crate::wait::WaitArgs;
         "task_definition", "desired_count", "minimum_healthy_percent", "maximum_percent", "circuit_breaker", "strategy", "bake_time",
         "health_check_grace_period", "availability_zone_rebalancing", "enable_execute_command", "placement_strategy",
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
-        "force_new_deployment", "capacity_provider",
+        "force_new_deployment", "capacity_provider", "at_most_one",
     ])),
     override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
@@ -116,5 +116,35 @@ impl Update {
             let items = std::mem::take(&mut settings.placement_constraint);
             request.placement_constraints = Some(PlacementConstraintList { items });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    /// Returns the flags of `command` and its subcommands that change something, and whether each is enough by itself.
+    fn changing_flags(command: &clap::Command) -> Vec<(String, bool)> {
+        let mut flags: Vec<_> = command.get_subcommands().flat_map(changing_flags).collect();
+        if let Some(group) = command.get_groups().find(|group| group.get_id() == "change") {
+            for flag in command.get_arguments().filter(|flag| !flag.is_positional() && !flag.is_global_set())
+            {
+                let id = flag.get_id();
+                if !["help", "wait", "timeout"].contains(&id.as_str()) {
+                    flags.push((id.to_string(), group.get_args().any(|member| member == id)));
+                }
+            }
+        }
+        flags
+    }
+
+    #[test]
+    fn each_flag_of_an_update_command_is_enough_by_itself() {
+        let mut root = crate::args::Cli::command();
+        root.build();
+        let flags = changing_flags(&root);
+        assert!(flags.iter().any(|(id, _)| id == "at_most_one"));
+        let missing: Vec<_> = flags.iter().filter(|(_, is_enough)| !is_enough).collect();
+        assert!(missing.is_empty(), "not in their command's group `change`: {missing:?}");
     }
 }
