@@ -5,6 +5,7 @@ use berth_proto::ecs::v1::{
     UpdateServiceRequest,
 };
 use clap::{ArgGroup, Args};
+use serde_json::Value;
 
 use super::pair;
 use super::settings::Settings;
@@ -50,9 +51,12 @@ pub(crate) struct Update {
 
 impl Update {
     pub(super) async fn run(mut self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let mut request: UpdateServiceRequest = match self.settings.file.take() {
-            Some(file) => input::message_of(&input::read_document(&file)?, &file)?,
-            None => UpdateServiceRequest::default(),
+        let (mut request, lacks_hooks): (UpdateServiceRequest, _) = match self.settings.file.take() {
+            Some(file) => {
+                let document = input::read_document(&file)?;
+                (input::message_of(&document, &file)?, omits_hooks(&document))
+            }
+            None => (UpdateServiceRequest::default(), false),
         };
         let name = api::service_name(&self.name);
         // The request file may name a cluster other than the session's.
@@ -61,12 +65,14 @@ impl Update {
             self.settings.changes_deployment() && request.deployment_configuration.is_none();
         let lacks_network = self.settings.network.is_given() && request.network_configuration.is_none();
         let lacks_pairs = self.settings.moves_traffic() && request.load_balancers.is_none();
-        if lacks_deployment || lacks_network || lacks_pairs {
+        if lacks_deployment || lacks_hooks || lacks_network || lacks_pairs {
             // `UpdateService` replaces whole configurations, so start from the service's current values.
             let response = api::services(session, std::slice::from_ref(&name)).await?;
             let known = response.services.into_iter().next().unwrap_or_default();
             if lacks_deployment {
                 request.deployment_configuration = known.deployment_configuration;
+            } else if lacks_hooks && let Some(given) = &mut request.deployment_configuration {
+                given.lifecycle_hooks = known.deployment_configuration.unwrap_or_default().lifecycle_hooks;
             }
             if lacks_pairs {
                 let mut items = known.load_balancers;
@@ -119,9 +125,26 @@ impl Update {
     }
 }
 
+/// Returns whether a request file has a deployment configuration without a list of lifecycle hooks. Protobuf would send
+/// that as an empty list, which removes the hooks.
+fn omits_hooks(document: &Value) -> bool {
+    let configuration = &document["deploymentConfiguration"];
+    configuration.is_object() && configuration["lifecycleHooks"].is_null()
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
+    use serde_json::json;
+
+    use super::omits_hooks;
+
+    #[test]
+    fn omitted_hooks_differ_from_an_empty_list() {
+        assert!(omits_hooks(&json!({"deploymentConfiguration": {"maximumPercent": 150}})));
+        assert!(!omits_hooks(&json!({"deploymentConfiguration": {"lifecycleHooks": []}})));
+        assert!(!omits_hooks(&json!({"desiredCount": 2})));
+    }
 
     /// Returns the flags of `command` and its subcommands that change something, and whether each is enough by itself.
     fn changing_flags(command: &clap::Command) -> Vec<(String, bool)> {
