@@ -220,10 +220,6 @@ impl Daemon {
     /// Sets an environment variable of the daemon. Takes effect at the next start.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
-        // On a simulated host, `nsenter` stops itself when its child stops.
-        if let Some(child) = self.child.as_ref().filter(|_| name == "CONT") {
-            signal(child.id(), name);
-        }
     }
 
     /// Kills the process with SIGKILL, to simulate a crash: no handler runs and nothing is flushed.

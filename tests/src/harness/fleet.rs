@@ -319,6 +319,13 @@ impl Fleet {
             _ => Ok(Place::Here),
         }
     }
+
+    /// Returns a member's simulated host. Fails on loopback, where a command would act on the test machine itself.
+    fn own_host(&self, member: Member) -> Result<Place> {
+        let place = self.place(member)?;
+        ensure!(!matches!(place, Place::Here), "{member:?} has no host of its own: use `on_hosts()`");
+        Ok(place)
+    }
 }
 
 impl Drop for Fleet {

@@ -108,16 +108,14 @@ impl Fleet {
         self.hosts.as_ref().expect("the fleet is on hosts").address(host).to_string()
     }
 
-    /// Runs a command on a member's host, and returns its stdout. If the fleet runs on loopback, the command runs on
-    /// the test machine itself.
+    /// Runs a command on a member's host, and returns its stdout. Fails if the fleet runs on loopback.
     pub fn on_host(&self, member: Member, line: &[&str]) -> Result<String> {
-        output(self.place(member)?.command().args(line))
+        output(self.own_host(member)?.command().args(line))
     }
 
-    /// Starts a command on a member's host without waiting for it. If the fleet runs on loopback, the command runs on
-    /// the test machine itself.
+    /// Starts a command on a member's host without waiting for it. Fails if the fleet runs on loopback.
     pub fn spawn_on_host(&self, member: Member, line: &[&str]) -> Result<std::process::Child> {
-        Ok(self.place(member)?.command().args(line).spawn()?)
+        Ok(self.own_host(member)?.command().args(line).spawn()?)
     }
 
     /// Runs one of the host's binaries in a task's network namespace, and returns its stdout.

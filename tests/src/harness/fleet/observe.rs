@@ -14,7 +14,6 @@ use berth_proto::ecs::v1::{
 use super::{Fleet, Member};
 use crate::harness::api::id_of;
 use crate::harness::command::output;
-use crate::harness::daemon::Place;
 use crate::harness::engine::Container;
 use crate::harness::probe::{Endpoints, Probe};
 use crate::harness::slot::task_files;
@@ -183,8 +182,7 @@ impl Fleet {
     /// # Errors
     /// If the host is off, or the agent runs on loopback, where the list would include the resources of other tests.
     pub fn traces(&self, agent: usize) -> Result<BTreeSet<String>> {
-        let place = self.place(Member::Agent(agent))?;
-        ensure!(!matches!(place, Place::Here), "agent {agent} has no host of its own");
+        let place = self.own_host(Member::Agent(agent))?;
         let engine = self.engine(agent);
         let mut seen = BTreeSet::new();
         let mut note = |what: &str, lines: &str| {
