@@ -1,6 +1,7 @@
 //! Types and functions that all services share. Nothing here imports a service or the state.
 
 pub mod arn;
+pub mod backoff;
 pub(crate) mod canonical;
 pub mod checksum;
 pub mod diff;

@@ -1,4 +1,5 @@
-//! Exponential backoff, the only implementation of retry delays in the project.
+//! Exponential backoff, with and without jitter. The model cannot depend on this crate, and has its own copy of
+//! [`exponential`].
 
 use std::time::Duration;
 
@@ -15,22 +16,24 @@ pub struct Backoff {
     attempts: u32,
 }
 
-/// The maximum number of doublings. 2^20 times any realistic base exceeds any realistic cap.
-const DOUBLINGS_MAX: u32 = 20;
+/// Returns `first` doubled `doublings` times, but at most `longest`.
+pub fn exponential(first: Duration, longest: Duration, doublings: u32) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(doublings)).min(longest)
+}
 
 // === impl Backoff ===
 
 impl Backoff {
     /// Creates a backoff whose first delay is at most `base` and whose delays never exceed `cap`.
     pub fn new(base: Duration, cap: Duration, entropy: Entropy) -> Self {
-        Self { base: base.min(cap), cap, entropy, attempts: 0 }
+        Self { base, cap, entropy, attempts: 0 }
     }
 
     /// Returns the delay before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
-        let doubled = self.base.saturating_mul(1 << self.attempts.min(DOUBLINGS_MAX));
+        let ceiling = exponential(self.base, self.cap, self.attempts);
         self.attempts = self.attempts.saturating_add(1);
-        let ceiling_us = u64::try_from(doubled.min(self.cap).as_micros()).unwrap_or(u64::MAX - 1);
+        let ceiling_us = u64::try_from(ceiling.as_micros()).unwrap_or(u64::MAX - 1);
         Duration::from_micros(self.entropy.below(ceiling_us.saturating_add(1)))
     }
 
@@ -53,6 +56,15 @@ mod tests {
             (0..=attempt).map(|_| backoff.next_delay()).last().expect("at least one delay")
         };
         (0..200).map(delay).max().expect("at least one seed")
+    }
+
+    #[test]
+    fn the_delay_doubles_up_to_the_longest_without_overflow() {
+        let (first, longest) = (Duration::from_secs(2), Duration::from_secs(300));
+        for (doublings, seconds) in [(0, 2), (1, 4), (7, 256), (8, 300), (32, 300), (u32::MAX, 300)] {
+            assert_eq!(exponential(first, longest, doublings), Duration::from_secs(seconds), "{doublings}");
+        }
+        assert_eq!(exponential(Duration::MAX, longest, 1), longest);
     }
 
     #[test]

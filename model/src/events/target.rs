@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::input::Input;
 use super::limits::{AGE_SECONDS, LONGEST_BACKOFF, RETRIES};
+use crate::core::backoff::exponential;
 use crate::core::error::{ApiError, Exception};
 
 /// The target of an EventBridge rule, a schedule or an SNS topic.
@@ -177,7 +178,7 @@ impl Retry {
     /// Returns the wait after this many failed attempts: one second at first, doubled each time up to
     /// [`LONGEST_BACKOFF`].
     pub fn backoff(attempts: u32) -> Duration {
-        Duration::from_secs(1 << attempts.saturating_sub(1).min(16)).min(LONGEST_BACKOFF)
+        exponential(Duration::from_secs(1), LONGEST_BACKOFF, attempts.saturating_sub(1))
     }
 }
 

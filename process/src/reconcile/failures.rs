@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Key;
+use crate::backoff::exponential;
 
 /// Limits on how many failing resources a status lists, and on the length of each error message. The length is limited
 /// because an error can quote its input.
@@ -23,7 +24,8 @@ pub(super) struct Failures<K> {
 #[derive(Debug)]
 struct Entry {
     message: String,
-    delay: Duration,
+    /// The number of consecutive failures before the last one.
+    earlier_failures: u32,
 }
 
 /// Truncates a message to `MESSAGE_LENGTH` characters.
@@ -41,9 +43,9 @@ impl<K: Key> Failures<K> {
     /// Records a failure and returns the delay before the retry.
     pub(super) fn add(&mut self, key: &K, message: &str) -> Duration {
         let (first, longest) = self.backoff;
-        let delay = self.keys.get(key).map_or(first, |entry| entry.delay.saturating_mul(2).min(longest));
-        self.keys.insert(key.clone(), Entry { message: shorten(message), delay });
-        delay
+        let earlier_failures = self.keys.get(key).map_or(0, |entry| entry.earlier_failures.saturating_add(1));
+        self.keys.insert(key.clone(), Entry { message: shorten(message), earlier_failures });
+        exponential(first, longest, earlier_failures)
     }
 
     /// Forgets the failures of the resource `key`. Returns whether it was failing.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use berth_process::backoff::exponential;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -33,6 +34,8 @@ pub(crate) struct Judge {
 struct Record {
     failures: u32,
     first: Option<Instant>,
+    /// The number of ejections since the backoff was reset, and the duration of the last one.
+    ejections: u32,
     pause: Duration,
     out_until: Option<Instant>,
 }
@@ -54,7 +57,7 @@ impl Judge {
             record.failures = 0;
             // Reset the ejection backoff once the target has been back in service for as long as it was ejected.
             if record.out_until.is_some_and(|until| now.saturating_duration_since(until) >= record.pause) {
-                (record.pause, record.out_until) = (Duration::ZERO, None);
+                (record.ejections, record.out_until) = (0, None);
             }
             self.is_suspect.store(record.out_until.is_some(), Ordering::Relaxed);
             return;
@@ -66,7 +69,8 @@ impl Judge {
         record.failures += 1;
         if record.failures >= FAILURES {
             record.failures = 0;
-            record.pause = (record.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+            record.pause = exponential(FIRST_PAUSE, LONGEST_PAUSE, record.ejections);
+            record.ejections = record.ejections.saturating_add(1);
             record.out_until = Some(now + record.pause);
             self.signal.invalidate();
         }

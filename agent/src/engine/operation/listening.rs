@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_process::backoff::exponential;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::net::TcpStream;
@@ -31,7 +32,7 @@ impl Operator {
         let containers: Vec<String> =
             task.containers().iter().filter_map(|container| container.runtime_id.clone()).collect();
         async move {
-            let (begun, mut pause) = (Instant::now(), FIRST_LOOK);
+            let (begun, mut checks) = (Instant::now(), 0);
             while begun.elapsed() < PATIENCE {
                 let is_heard = match address {
                     // Never connect to a simulated task's address, which may belong to a real machine.
@@ -42,8 +43,8 @@ impl Operator {
                 if is_heard {
                     return Answer::Listening(id);
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(LATER_LOOK);
+                sleep(exponential(FIRST_LOOK, LATER_LOOK, checks)).await;
+                checks += 1;
             }
             tracing::info!(
                 task = id,

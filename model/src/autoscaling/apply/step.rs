@@ -14,6 +14,7 @@ use crate::autoscaling::machine::{Cause, Machine, Phase, Retirement};
 use crate::autoscaling::view::{host, is_connected, pinned_by};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::core::backoff::exponential;
 use crate::core::time::Timestamp;
 use crate::ecs::apply::container_instance;
 use crate::ecs::capacity_provider::ATTRIBUTE;
@@ -108,7 +109,7 @@ fn enter(machine: &mut Machine, phase: Phase, now: Timestamp) {
 /// requested a longer delay.
 fn wait((first, longest): (Duration, Duration), count: u32, failure: Option<&Failure>) -> Duration {
     let asked = failure.and_then(|failure| failure.retry_after_s).unwrap_or(0);
-    let doubled = first.saturating_mul(1 << count.min(16)).min(longest);
+    let doubled = exponential(first, longest, count);
     doubled.max(Duration::from_secs(asked.into()).min(PAUSE.1))
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::command::Command;
+use crate::core::backoff::exponential;
 use crate::core::time::Timestamp;
 use crate::ecs::command::StopTasks;
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
@@ -55,8 +56,8 @@ pub(super) fn follow(run: &mut Run, policy: RunPolicy, view: &State, now: Timest
         (Some((status, reason)), _) => run.end(status, &reason, now),
         (None, None) => run.end(Status::Succeeded, "", now),
         (None, Some(reason)) if run.attempts <= policy.reruns && !exit.is_stopped_by_user => {
-            let delay = RERUN_DELAY.0.saturating_mul(2_u32.saturating_pow(run.attempts.saturating_sub(1)));
-            (run.status, run.due_at) = (Status::Waiting, now.plus(delay.min(RERUN_DELAY.1)));
+            let delay = exponential(RERUN_DELAY.0, RERUN_DELAY.1, run.attempts.saturating_sub(1));
+            (run.status, run.due_at) = (Status::Waiting, now.plus(delay));
             run.reason = shortened(&format!("Attempt {} failed. {reason}", run.attempts));
         }
         (None, Some(reason)) => run.end(Status::Failed, &reason, now),

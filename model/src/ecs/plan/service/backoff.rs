@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::core::backoff::exponential;
 use crate::core::id::Ids;
 use crate::core::time::Timestamp;
 use crate::ecs::service::Deployment;
@@ -23,8 +24,7 @@ pub(super) fn not_before(deployment: &Deployment, policy: &Policy) -> Option<Tim
 
 fn wait(crashes: u32, policy: &Policy) -> Option<Duration> {
     let doublings = crashes.checked_sub(2)?;
-    let factor = 2_u32.checked_pow(doublings).unwrap_or(u32::MAX);
-    Some(policy.crash_backoff_base.saturating_mul(factor).min(policy.crash_backoff_cap))
+    Some(exponential(policy.crash_backoff_base, policy.crash_backoff_cap, doublings))
 }
 
 /// Returns a jitter of up to an eighth of `wait`, so that services that fail for the same reason do not retry in step.
