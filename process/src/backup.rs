@@ -142,11 +142,7 @@ fn read_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
 
 /// Returns the SHA-256 of `state` in hexadecimal.
 pub fn checksum(state: &[u8]) -> String {
-    hex(digest(&SHA256, state).as_ref())
-}
-
-fn hex(hash: &[u8]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, state))
 }
 
 // === impl Error ===

@@ -287,12 +287,7 @@ impl AdminIdentity {
 fn sealing_key(entropy: &Entropy) -> String {
     let mut key = [0; 32];
     entropy.fill(&mut key);
-    hex(&key)
-}
-
-/// Encodes `bytes` as lower-case hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(key)
 }
 
 #[cfg(test)]

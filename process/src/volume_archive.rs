@@ -78,7 +78,7 @@ impl Trailer {
 
     /// The archive's checksum in hexadecimal.
     pub fn checksum(&self) -> String {
-        self.archive.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.archive)
     }
 
     fn parse(block: &[u8]) -> Option<Self> {

@@ -1,7 +1,5 @@
 //! Creates and verifies the ids in task endpoint paths. Each carries an HMAC that only this instance can compute.
 
-use std::fmt::Write as _;
-
 use berth_process::entropy::Entropy;
 use ring::hmac;
 
@@ -57,11 +55,7 @@ impl Ids {
 
     fn code(&self, kind: &str, subject: &str) -> String {
         let tag = hmac::sign(&self.0, format!("{kind}/{subject}").as_bytes());
-        let mut code = String::with_capacity(CODE_DIGITS);
-        for byte in &tag.as_ref()[..CODE_DIGITS / 2] {
-            write!(code, "{byte:02x}").expect("writing to a String cannot fail");
-        }
-        code
+        hex::encode(&tag.as_ref()[..CODE_DIGITS / 2])
     }
 }
 

@@ -155,7 +155,7 @@ impl Assets {
             hash.update(content);
         }
         let hash = hash.finish();
-        let version: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let version = hex::encode(&hash.as_ref()[..8]);
         let root = format!("assets/{version}");
         let modules = FILES.iter().filter(|(name, _)| name.ends_with(".js") && !is_on_demand(name));
         let modules =

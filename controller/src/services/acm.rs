@@ -3,6 +3,7 @@
 
 use berth_model::acm::seal_of;
 use berth_model::acm::validate::{self, Brought};
+use berth_model::core::arn::uuid;
 use berth_proto::acm::v1 as pb;
 use berth_proto::acm::v1::certificates_server::Certificates;
 use tonic::Request;
@@ -144,10 +145,4 @@ impl Certificates for Handlers {
         });
         answer.await
     }
-}
-
-/// Formats `number` as a UUID, the form of certificate ids.
-fn uuid(number: u128) -> String {
-    let digits = format!("{number:032x}");
-    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }

@@ -98,7 +98,7 @@ impl<W> Hashed<W> {
     }
 
     fn finish(self) -> (Descriptor, W) {
-        let hex: String = self.hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(self.hash.finish());
         (Descriptor { digest: format!("sha256:{hex}"), size: self.size }, self.target)
     }
 }

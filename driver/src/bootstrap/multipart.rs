@@ -16,8 +16,7 @@ pub(super) fn message(parts: &[Part]) -> String {
     // Derive the MIME boundary from a digest of the parts, because no part can contain its own digest.
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
     parts.iter().for_each(|part| digest.update(part.0.as_bytes()));
-    let boundary: String =
-        digest.finish().as_ref().iter().take(20).map(|byte| format!("{byte:02x}")).collect();
+    let boundary = hex::encode(&digest.finish().as_ref()[..20]);
     let parts: String = parts.iter().map(|part| format!("--{boundary}\n{}\n", part.0)).collect();
     format!(
         "Content-Type: multipart/mixed; boundary=\"{boundary}\"\nMIME-Version: 1.0\n\n{parts}--{boundary}--\n"

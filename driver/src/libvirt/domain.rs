@@ -44,8 +44,9 @@ pub(super) struct Files {
 /// Derives the domain's UUID from the machine's token, so that concurrent calls define the same domain.
 pub(super) fn uuid(token: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("berth:{token}").as_bytes());
-    let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    // Format the digest as a version 8 UUID (RFC 9562).
+    let hex = hex::encode(digest);
+    // Format the digest as a version 8 UUID (RFC 9562). The `uuid` crate would overwrite digits instead of inserting
+    // them, and existing domains would no longer be found.
     format!("{}-{}-8{}-8{}-{}", &hex[..8], &hex[8..12], &hex[12..15], &hex[15..18], &hex[18..30])
 }
 

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::core::id::{
     ClusterName, DeploymentId, InstanceId, ServiceDeploymentId, ServiceKey, TaskDefinitionKey, TaskId,
@@ -185,9 +186,7 @@ pub(crate) fn kind_and_name(key: &ServiceKey) -> (&'static str, &str) {
 
 /// Formats a number as a UUID.
 pub fn uuid(number: u128) -> String {
-    let hex = format!("{number:032x}");
-    let (a, b, c, d, e) = (&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
-    format!("{a}-{b}-{c}-{d}-{e}")
+    Uuid::from_u128(number).to_string()
 }
 
 /// Returns the part of an ARN after the resource type `kind` (`cluster`, `service`, …), or `text` itself if it is a

@@ -1,6 +1,6 @@
 //! Content digests in the format of the OCI image specification.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -43,11 +43,7 @@ impl Algorithm {
 impl Digest {
     /// Creates a digest from the raw output of the hash function.
     pub fn new(algorithm: Algorithm, hash: &[u8]) -> Self {
-        let mut text = format!("{}:", algorithm.name());
-        for byte in hash {
-            write!(text, "{byte:02x}").expect("writing into a string cannot fail");
-        }
-        Self(text.into())
+        Self(format!("{}:{}", algorithm.name(), hex::encode(hash)).into())
     }
 
     pub fn algorithm(&self) -> Algorithm {

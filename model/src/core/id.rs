@@ -6,6 +6,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 /// The index of a Raft log entry, which is also the version of the whole state after that entry.
 pub type Revision = u64;
@@ -321,9 +323,7 @@ impl HookId {
 
 impl fmt::Display for HookId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex = format!("{:032x}", self.0);
-        let (a, b, c, d, e) = (&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
-        write!(formatter, "{a}-{b}-{c}-{d}-{e}")
+        write!(formatter, "{}", Uuid::from_u128(self.0))
     }
 }
 
@@ -332,11 +332,7 @@ impl FromStr for HookId {
 
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
         let fail = || ParseIdError { text: text.to_owned(), expected: "a hook id written as a UUID" };
-        let digits: String = text.chars().filter(|char| *char != '-').collect();
-        if text.len() != 36 || digits.len() != 32 {
-            return Err(fail());
-        }
-        u128::from_str_radix(&digits, 16).map(Self).map_err(|_| fail())
+        text.parse().map(|id: Hyphenated| Self(id.into_uuid().as_u128())).map_err(|_| fail())
     }
 }
 

@@ -4,7 +4,6 @@
 //! not cause other entries to be repeated or skipped.
 
 use std::cmp::Ordering;
-use std::fmt::Write as _;
 use std::str::FromStr;
 
 use crate::core::error::ApiError;
@@ -129,18 +128,11 @@ impl Bounds {
 
 /// Encodes a sort key as a token. Tokens are hexadecimal, because clients pass them through shells and URLs.
 fn token_of(key: &str) -> String {
-    key.bytes().fold(String::with_capacity(key.len() * 2), |mut token, byte| {
-        write!(token, "{byte:02x}").expect("writing into a string cannot fail");
-        token
-    })
+    hex::encode(key)
 }
 
 fn key_of(token: &str) -> Option<String> {
-    let digits: Option<Vec<u8>> =
-        token.chars().map(|char| char.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    let bytes = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-    String::from_utf8(bytes).ok()
+    String::from_utf8(hex::decode(token).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
 
+use crate::core::arn::uuid;
 use crate::core::id::{InstanceId, TaskId};
 
 mod interface;
@@ -235,8 +236,7 @@ pub fn hardware_text(address: [u8; 6]) -> String {
 
 /// Returns the id of a task's network interface attachment: the task id in UUID format.
 pub fn attachment_id(task: TaskId) -> String {
-    let digits = task.to_string();
-    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+    uuid(task.number())
 }
 
 /// The id of a task's network interface.

@@ -4,8 +4,6 @@
 //! subnet is the default subnet of a zone letter (the `a` of `us-east-1a`) that has no zone yet, and it is treated as a
 //! user-created subnet. Any other id is foreign: Berth did not issue it.
 
-use std::fmt::Write as _;
-
 /// The marker that follows the type prefix in ids from [`id`]. Hardly any AWS id has these digits there. The bytes of a
 /// name follow the marker in hexadecimal.
 const MARK: &str = "be27be";
@@ -45,15 +43,13 @@ pub fn is_default(id: &str) -> bool {
 
 /// Builds a deterministic resource id from a type prefix, such as `subnet` or `sg`, and a name.
 pub fn id(kind: &str, name: &str) -> String {
-    name.bytes().fold(format!("{kind}-{MARK}"), |mut id, byte| {
-        let _ = write!(id, "{byte:02x}");
-        id
-    })
+    format!("{kind}-{MARK}{}", hex::encode(name))
 }
 
 /// Returns the zone name encoded in a default subnet's id, or `None` for any other id.
 pub(crate) fn zone(id: &str) -> Option<String> {
     let digits = id.strip_prefix("subnet-")?.strip_prefix(MARK)?;
+    // Unlike `hex::decode`, this accepts a pair such as `+a`. Controllers of all versions must read an id alike.
     let bytes = digits.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
         u8::from_str_radix(pair, 16).ok()

@@ -5,7 +5,7 @@ use std::io::{BufRead, Read as _};
 
 use ring::digest::{Context, SHA256, SHA512};
 
-use super::{Error, hex, read_line};
+use super::{Error, read_line};
 
 const END: &str = "END";
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -67,7 +67,7 @@ impl<R: BufRead> Blobs<R> {
     /// Returns the next chunk of the current blob, or `None` at its end.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if let Some(ended) = self.current.take_if(|current| current.left == 0) {
-            return if hex(ended.hash.finish().as_ref()) == ended.hex {
+            return if hex::encode(ended.hash.finish()) == ended.hex {
                 Ok(None)
             } else {
                 Err(Error::Checksum)

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::{AccessKey, ClusterIdentity, Role, hex, sealing_key};
+use super::{AccessKey, ClusterIdentity, Role, sealing_key};
 use crate::entropy::Entropy;
 use crate::tls;
 
@@ -157,7 +157,7 @@ impl ClusterIdentity {
     /// Returns a hash that identifies the keys of this generation without revealing them.
     pub fn fingerprint(&self) -> String {
         let secrets = KeyKind::ALL.map(|kind| self.secret(kind)).join("\n");
-        hex(&digest(&SHA256, secrets.as_bytes()).as_ref()[..8])
+        hex::encode(&digest(&SHA256, secrets.as_bytes()).as_ref()[..8])
     }
 
     /// Returns the key that proxies use for sticky session cookies.

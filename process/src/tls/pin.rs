@@ -28,7 +28,7 @@ impl Pin {
     }
 
     fn of_der(certificate: &[u8]) -> Self {
-        Self(digest(&SHA256, certificate).as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(hex::encode(digest(&SHA256, certificate)))
     }
 }
 

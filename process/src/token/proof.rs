@@ -43,7 +43,7 @@ impl Proof {
     /// Returns the id that this secret proves: the first half of its SHA-256, as 32 hexadecimal digits.
     #[must_use]
     pub fn id(&self) -> String {
-        digest(&SHA256, self.0.as_bytes()).as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&digest(&SHA256, self.0.as_bytes()).as_ref()[..16])
     }
 
     pub(super) fn header(&self) -> MetadataValue<Ascii> {

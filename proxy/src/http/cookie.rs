@@ -4,8 +4,6 @@
 //! A cookie's value is an HMAC of the group or target, under a key that all proxies of an installation share. Any proxy
 //! recognises the value, and it reveals nothing to clients.
 
-use std::fmt::Write as _;
-
 use http::HeaderMap;
 use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use ring::hmac::{HMAC_SHA256, Key, sign};
@@ -23,10 +21,7 @@ const BYTES: usize = 16;
 /// Returns the cookie value for `parts`: their truncated HMAC, in hexadecimal.
 pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
     let signature = sign(&Key::new(HMAC_SHA256, key), parts.join("\n").as_bytes());
-    signature.as_ref()[..BYTES].iter().fold(String::with_capacity(BYTES * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        text
-    })
+    hex::encode(&signature.as_ref()[..BYTES])
 }
 
 /// Returns the values of the request's cookies called `name`, or `name` with the suffix `CORS`. Compares bytes, because

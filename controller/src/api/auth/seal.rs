@@ -90,10 +90,7 @@ impl SealingKey {
 }
 
 fn parse(digits: &str) -> Result<LessSafeKey, NotASealingKey> {
-    let nibble = |digit: char| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let nibbles: Option<Vec<u8>> = digits.chars().map(nibble).collect();
-    let nibbles = nibbles.filter(|nibbles| nibbles.len() == 64).ok_or(NotASealingKey)?;
-    let bytes: Vec<u8> = nibbles.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes = hex::decode(digits).map_err(|_| NotASealingKey)?;
     UnboundKey::new(&CHACHA20_POLY1305, &bytes).map(LessSafeKey::new).map_err(|_| NotASealingKey)
 }
 

@@ -4,7 +4,7 @@ use berth_model::command::{Command, Rejection};
 use berth_model::host::validate::{self, HashedToken};
 use berth_model::host::{ID_PREFIX, parse_key_id};
 use berth_model::state::View;
-use berth_process::identity::{AccessKey, Role, hex};
+use berth_process::identity::{AccessKey, Role};
 use berth_process::tls::Pin;
 use berth_process::token;
 use berth_proto::host::v1 as pb;
@@ -47,8 +47,10 @@ impl NewToken {
 impl HostCredentials for Handlers {
     async fn join_host(&self, request: Request<pb::JoinHostRequest>) -> Answer<pb::JoinHostResponse> {
         let (shared, request) = (self.shared(), request.into_inner());
-        let id =
-            format!("{ID_PREFIX}{}", hex(&digest(&SHA256, &request.agent_public_key).as_ref()[..ID_BYTES]));
+        let id = format!(
+            "{ID_PREFIX}{}",
+            hex::encode(&digest(&SHA256, &request.agent_public_key).as_ref()[..ID_BYTES])
+        );
         let mut view = shared.installation().await?;
         let join = validate::join(&request, (&id, &hash(&request.token)), &view, shared.now());
         if let Some(join) = join.map_err(Error::from)? {
@@ -94,7 +96,7 @@ impl HostCredentials for Handlers {
 /// Hashes a join token of the form `ID.SECRET`. The secret has 240 random bits, so a plain hash is enough.
 fn hash(token: &str) -> HashedToken {
     let id = token.split('.').next().unwrap_or_default().to_owned();
-    HashedToken { id, hash: hex(digest(&SHA256, token.as_bytes()).as_ref()) }
+    HashedToken { id, hash: hex::encode(digest(&SHA256, token.as_bytes())) }
 }
 
 /// Proposes a command and returns a view of the installation in which the command is applied.

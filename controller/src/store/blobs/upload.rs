@@ -11,6 +11,8 @@ use berth_model::core::digest::{Algorithm, Digest};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use super::draft::{Draft, Turn};
 use super::limits::{UPLOAD_IDLE, UPLOADS, UPLOADS_PER_OWNER};
@@ -57,8 +59,7 @@ pub(super) async fn expire(store: Arc<Store>) {
 
 impl fmt::Display for UploadId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex = format!("{:016x}{:016x}", self.controller, self.number);
-        write!(formatter, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+        write!(formatter, "{}", Uuid::from_u64_pair(self.controller, self.number))
     }
 }
 
@@ -66,9 +67,9 @@ impl FromStr for UploadId {
     type Err = ParseUploadIdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bits = u128::from_str_radix(&text.replace('-', ""), 16).map_err(|_| ParseUploadIdError)?;
-        let id = Self { controller: (bits >> 64) as u64, number: bits as u64 };
-        if id.to_string().eq_ignore_ascii_case(text) { Ok(id) } else { Err(ParseUploadIdError) }
+        let id: Hyphenated = text.parse().map_err(|_| ParseUploadIdError)?;
+        let (controller, number) = id.into_uuid().as_u64_pair();
+        Ok(Self { controller, number })
     }
 }
 
