@@ -4,6 +4,7 @@ pub mod arn;
 pub mod backoff;
 pub(crate) mod canonical;
 pub mod checksum;
+pub mod cidr;
 pub mod diff;
 pub mod digest;
 pub mod enums;

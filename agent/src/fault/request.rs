@@ -4,6 +4,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use berth_model::core::cidr;
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use crate::limits::{FAULT_DELAY_MS, FAULT_SOURCES};
@@ -71,10 +73,7 @@ pub(crate) enum Traffic {
 
 /// An IP address or CIDR block that a fault applies to. ECS calls it a "source" for both incoming and outgoing packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
-    address: IpAddr,
-    prefix: u8,
-}
+pub(crate) struct Source(IpNet);
 
 /// The names of the fault types in the request paths of ECS.
 const BLACKHOLE_PORT: &str = "network-blackhole-port";
@@ -248,32 +247,26 @@ impl Fault {
 impl Source {
     /// Returns a `Source` that matches exactly one IP address.
     pub(super) fn of(address: IpAddr) -> Self {
-        Self { address, prefix: longest(address) }
+        Self(address.into())
     }
 
     /// Parses an IP address or a CIDR block.
     fn parse(text: &str) -> Option<Self> {
-        let Some((address, prefix)) = text.split_once('/') else { return text.parse().ok().map(Self::of) };
-        let address = address.parse().ok()?;
-        let digits = prefix.bytes().all(|byte| byte.is_ascii_digit());
-        let prefix = prefix.parse().ok().filter(|prefix| digits && *prefix <= longest(address))?;
-        Some(Self { address, prefix })
+        // ECS rejects a prefix with a sign.
+        let block = cidr::parse(text).filter(|_| !text.contains('+'));
+        block.map(Self).or_else(|| text.parse().ok().map(Self::of))
     }
 
     /// Returns the nftables name of the address family.
     pub(super) fn family(&self) -> &'static str {
-        if self.address.is_ipv4() { "ip" } else { "ip6" }
+        if self.0.addr().is_ipv4() { "ip" } else { "ip6" }
     }
 }
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
+        write!(f, "{}", self.0)
     }
-}
-
-fn longest(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
 }
 
 #[cfg(test)]

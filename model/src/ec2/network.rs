@@ -12,9 +12,11 @@ use core::str::FromStr;
 use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as pb;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::core::arn::uuid;
+use crate::core::cidr;
 use crate::core::id::{InstanceId, TaskId};
 
 mod interface;
@@ -162,12 +164,12 @@ impl FromStr for Block {
     type Err = ParseBlockError;
 
     fn from_str(text: &str) -> Result<Self, ParseBlockError> {
-        let fail = || ParseBlockError { text: text.to_owned() };
-        let (address, prefix) = text.split_once('/').ok_or_else(fail)?;
-        let (address, prefix): (Ipv4Addr, u8) =
-            (address.parse().map_err(|_| fail())?, prefix.parse().map_err(|_| fail())?);
-        let block = Self::around(address, prefix);
-        (prefix <= 32 && block.first == address).then_some(block).ok_or_else(fail)
+        match cidr::parse(text) {
+            Some(IpNet::V4(block)) if block.addr() == block.network() => {
+                Ok(Self::around(block.addr(), block.prefix_len()))
+            }
+            _ => Err(ParseBlockError { text: text.to_owned() }),
+        }
     }
 }
 

@@ -10,9 +10,11 @@ use core::str::FromStr;
 use std::collections::BTreeMap;
 
 use berth_proto::agent::v1 as agent;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::network::Block;
+use crate::core::cidr;
 use crate::core::id::Generation;
 
 /// The name of the group that every VPC has.
@@ -248,11 +250,8 @@ impl FromStr for Ipv6Block {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (address, prefix) = text.split_once('/').ok_or(())?;
-        let address: Ipv6Addr = address.parse().map_err(|_| ())?;
-        let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix <= 128).ok_or(())?;
-        let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0);
-        Ok(Self { first: Ipv6Addr::from_bits(address.to_bits() & mask), prefix })
+        let Some(IpNet::V6(block)) = cidr::parse(text) else { return Err(()) };
+        Ok(Self { first: block.network(), prefix: block.prefix_len() })
     }
 }
 

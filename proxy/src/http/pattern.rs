@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::Ipv4Net;
 use regex::bytes::{Regex, RegexBuilder};
 use tracing::warn;
 
@@ -19,9 +20,9 @@ pub(crate) enum Case {
     Ignored,
 }
 
-/// An IPv4 CIDR block: the network bits, shifted right, and the number of host bits.
+/// An IPv4 CIDR block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Block(u32, u32);
+pub(crate) struct Block(Ipv4Net);
 
 // === impl Patterns ===
 
@@ -102,20 +103,18 @@ pub(crate) fn replacement(text: &str) -> String {
 
 impl Block {
     /// Creates the CIDR block `address/prefix`.
-    pub(crate) const fn new(address: Ipv4Addr, prefix: u32) -> Self {
-        let shift = 32 - prefix;
-        Self(if shift == 32 { 0 } else { address.to_bits() >> shift }, shift)
+    pub(crate) const fn new(address: Ipv4Addr, prefix: u8) -> Self {
+        Self(Ipv4Net::new_assert(address, prefix))
     }
 
+    /// Parses a block as controllers do. They accept a prefix such as `/008`, which `Ipv4Net::from_str` rejects.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, prefix) = text.split_once('/')?;
-        let prefix = prefix.parse::<u32>().ok().filter(|prefix| *prefix <= 32)?;
-        Some(Self::new(address.parse().ok()?, prefix))
+        Ipv4Net::new(address.parse().ok()?, prefix.parse().ok()?).ok().map(|block| Self(block.trunc()))
     }
 
     pub(crate) fn has(self, address: IpAddr) -> bool {
-        let Self(first, shift) = self;
-        matches!(address, IpAddr::V4(address) if address.to_bits().checked_shr(shift).unwrap_or(0) == first)
+        matches!(address, IpAddr::V4(address) if self.0.contains(&address))
     }
 }
 

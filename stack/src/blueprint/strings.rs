@@ -1,7 +1,6 @@
 //! The functions that build strings: `Fn::Sub`, `Fn::Join`, `Fn::Split` and `Fn::Cidr`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
+use ipnet::IpNet;
 use serde_json::{Map, Value};
 
 use super::evaluate::{Evaluated, Evaluator, arguments, size, string, unknown};
@@ -75,21 +74,10 @@ pub(super) fn cidr(argument: &Value) -> Evaluated {
 
 fn divide(block: &str, count: u32, bits: u32) -> Option<Vec<String>> {
     let (address, prefix) = block.split_once('/')?;
-    let (first, width) = match address.parse().ok()? {
-        IpAddr::V4(address) => (u128::from(address.to_bits()), 32_u32),
-        IpAddr::V6(address) => (address.to_bits(), 128),
-    };
-    let free = width.checked_sub(prefix.parse().ok()?)?;
-    let (size, room) = (1_u128.checked_shl(bits)?, 1_u128.checked_shl(free.checked_sub(bits)?)?);
-    let first = first.checked_shr(free)? << free;
-    let blocks = (0..count).map(|index| {
-        let start = first + u128::from(index) * size;
-        let address: IpAddr = if width == 32 {
-            Ipv4Addr::from_bits(start.try_into().ok()?).into()
-        } else {
-            Ipv6Addr::from_bits(start).into()
-        };
-        Some(format!("{address}/{}", width - bits))
-    });
-    ((1..=BLOCKS).contains(&count) && u128::from(count) <= room).then(|| blocks.collect())?
+    let block = IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()?;
+    let prefix = block.max_prefix_len().checked_sub(bits.try_into().ok()?)?;
+    let count = usize::try_from(count).ok().filter(|_| (1..=BLOCKS).contains(&count))?;
+    let blocks: Vec<String> =
+        block.subnets(prefix).ok()?.take(count).map(|subnet| subnet.to_string()).collect();
+    (blocks.len() == count).then_some(blocks)
 }

@@ -62,7 +62,7 @@ fn invalid_latency_and_loss_requests_get_ecs_error_messages() {
 fn valid_requests_are_parsed() {
     let port = Port { traffic: Traffic::Ingress, protocol: "udp", number: 53 };
     let body = br#"{"Port":53,"Protocol":"udp","TrafficType":"ingress","SourcesToFilter":["10.0.0.0/8"]}"#;
-    let spared = vec![Source { address: [10, 0, 0, 0].into(), prefix: 8 }];
+    let spared = vec![Source("10.0.0.0/8".parse().unwrap())];
     assert_eq!(parse(BLACKHOLE_PORT, "start", body), Ok(Order::Start(Fault::BlackholePort { port, spared })));
     assert_eq!(parse(BLACKHOLE_PORT, "stop", body), Ok(Order::Stop(Subject::Port(port))));
     assert!(parse(BLACKHOLE_PORT, "status", b"{}").is_err(), "which port?");

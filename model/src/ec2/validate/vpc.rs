@@ -1,6 +1,7 @@
 //! Validates VPC requests, and holds the validation steps that all VPC resources share.
 
 use berth_proto::ec2::v1 as pb;
+use ipnet::IpNet;
 
 use super::permission::check_unused;
 use super::tag;
@@ -264,11 +265,10 @@ fn one_of(name: &str, given: &str, allowed: &[&'static str]) -> Result<&'static 
 
 /// Parses a CIDR block. As on AWS, host bits are cleared: `10.0.0.7/16` means `10.0.0.0/16`.
 fn cidr(text: &str) -> Result<Cidr, ApiError> {
-    let parse = || {
-        let (address, prefix) = text.split_once('/')?;
-        Some(Cidr::around(address.parse().ok()?, prefix.parse().ok().filter(|prefix| *prefix <= 32)?))
-    };
-    parse().ok_or_else(|| ApiError::invalid(format!("'{text:.64}' is not a valid IPv4 CIDR block.")))
+    match crate::core::cidr::parse(text) {
+        Some(IpNet::V4(block)) => Ok(Cidr::around(block.addr(), block.prefix_len())),
+        _ => Err(ApiError::invalid(format!("'{text:.64}' is not a valid IPv4 CIDR block."))),
+    }
 }
 
 fn sized_cidr(text: &str, code: Ec2Error) -> Result<Cidr, ApiError> {

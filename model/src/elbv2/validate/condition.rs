@@ -1,10 +1,9 @@
 //! Validates the conditions of listener rules, and their transforms, which rewrite requests.
 
-use core::net::Ipv6Addr;
-
 use berth_proto::elb::v2 as pb;
 use regex::RegexBuilder;
 
+use crate::core::cidr;
 use crate::core::error::ApiError;
 use crate::core::limits::REGEX_DEPTH;
 use crate::ec2::network::Block;
@@ -203,10 +202,5 @@ fn is_token(name: &str) -> bool {
 }
 
 fn is_block(text: &str) -> bool {
-    let is_v6 = || {
-        let (address, prefix) = text.split_once('/')?;
-        let prefix = prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 128);
-        address.parse::<Ipv6Addr>().ok().zip(prefix)
-    };
-    text.parse::<Block>().is_ok() || is_v6().is_some()
+    text.parse::<Block>().is_ok() || cidr::parse(text).is_some_and(|block| block.addr().is_ipv6())
 }

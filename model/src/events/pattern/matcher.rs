@@ -3,7 +3,10 @@
 use core::net::IpAddr;
 use std::ops::{Bound, RangeBounds as _};
 
+use ipnet::IpNet;
 use serde_json::Value;
+
+use crate::core::cidr;
 
 /// Scanning this many bytes of a string counts as one step towards the step limit of a match.
 const BYTES_PER_STEP: usize = 64;
@@ -20,8 +23,8 @@ pub(super) enum Matcher {
     Wildcard(Vec<String>),
     /// Applies the inner matcher to the value in lower case.
     IgnoreCase(Box<Matcher>),
-    /// Matches an IP address in a CIDR block, given as its network address and prefix length.
-    Cidr(IpAddr, u32),
+    /// Matches an IP address in a CIDR block.
+    Cidr(IpNet),
     Exists(bool),
     AnythingBut(Vec<Matcher>),
 }
@@ -39,7 +42,7 @@ impl Matcher {
                 operand.as_bool().map(Self::Exists).ok_or_else(|| "exists must be true or false".to_owned())
             }
             "numeric" => numeric(operand),
-            "cidr" => cidr(text(name, operand)?),
+            "cidr" => cidr_block(text(name, operand)?),
             "anything-but" => anything_but(operand),
             _ => Self::of_text(name, operand),
         }
@@ -54,8 +57,8 @@ impl Matcher {
             Self::Suffix(suffix) => text.is_some_and(|text| text.ends_with(suffix)),
             Self::Wildcard(parts) => text.is_some_and(|text| is_like(text, parts)),
             Self::IgnoreCase(inner) => text.is_some_and(|text| inner.matches(&lower(text).into())),
-            Self::Cidr(network, length) => {
-                text.and_then(|text| text.parse().ok()).is_some_and(|ip| is_within(ip, *network, *length))
+            Self::Cidr(block) => {
+                text.and_then(|text| text.parse::<IpAddr>().ok()).is_some_and(|ip| block.contains(&ip))
             }
             Self::Exists(is_wanted) => *is_wanted,
             Self::AnythingBut(excluded) => !excluded.iter().any(|it| it.matches(leaf)),
@@ -161,21 +164,8 @@ fn numeric(operand: &Value) -> Result<Matcher, String> {
     }
 }
 
-fn cidr(text: &str) -> Result<Matcher, String> {
-    let parse = || {
-        let (network, length) = text.split_once('/')?;
-        let (network, length): (IpAddr, u32) = (network.parse().ok()?, length.parse().ok()?);
-        (length <= if network.is_ipv4() { 32 } else { 128 }).then_some(Matcher::Cidr(network, length))
-    };
-    parse().ok_or_else(|| format!("{text} is not a CIDR block"))
-}
-
-fn is_within(ip: IpAddr, network: IpAddr, length: u32) -> bool {
-    match (ip, network) {
-        (IpAddr::V4(ip), IpAddr::V4(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros() >= length,
-        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros() >= length,
-        _ => false,
-    }
+fn cidr_block(text: &str) -> Result<Matcher, String> {
+    cidr::parse(text).map(Matcher::Cidr).ok_or_else(|| format!("{text} is not a CIDR block"))
 }
 
 fn wildcard(text: &str) -> Result<Matcher, String> {

@@ -6,9 +6,11 @@ use std::cmp::Ordering;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+use ipnet::IpNet;
 
 use super::json::{Field, Mistake, Node, Value};
 use super::pattern::{Matcher, Pattern, Syntax};
+use crate::core::cidr;
 
 /// The condition operators, as (name, comparison, whether it is negated).
 const OPERATORS: [(&str, Test, bool); 27] = [
@@ -87,7 +89,7 @@ enum Operand {
     Number(f64, fn(Ordering) -> bool),
     UnixMs(i64, fn(Ordering) -> bool),
     Bytes(Vec<u8>),
-    Network(IpAddr, u32),
+    Network(IpNet),
     IsAbsent(bool),
 }
 
@@ -221,14 +223,9 @@ impl Operand {
             }
             Self::UnixMs(limit, accepts) => unix_ms(value).is_some_and(|value| accepts(value.cmp(limit))),
             Self::Bytes(bytes) => STANDARD.decode(value).is_ok_and(|value| value == *bytes),
-            Self::Network(network, prefix) => value.parse().is_ok_and(|address: IpAddr| {
-                let differing = match (address.to_canonical(), network) {
-                    (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-                    (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-                    _ => return false,
-                };
-                differing >= *prefix
-            }),
+            Self::Network(block) => {
+                value.parse().is_ok_and(|address: IpAddr| block.contains(&address.to_canonical()))
+            }
             Self::IsAbsent(_) => false,
         }
     }
@@ -255,9 +252,5 @@ fn unix_ms(text: &str) -> Option<i64> {
 }
 
 fn network(text: &str) -> Option<Operand> {
-    let (address, prefix) = text.split_once('/').map_or((text, None), |(one, other)| (one, Some(other)));
-    let address: IpAddr = address.parse().ok()?;
-    let bits = if address.is_ipv4() { 32 } else { 128 };
-    let prefix = prefix.map_or(Some(bits), |prefix| prefix.parse().ok())?;
-    (prefix <= bits).then_some(Operand::Network(address, prefix))
+    text.parse::<IpAddr>().ok().map(IpNet::from).or_else(|| cidr::parse(text)).map(Operand::Network)
 }
