@@ -1,17 +1,21 @@
 //! Wildcard patterns, as in AWS filters and policies: `*` matches any text, and `?` matches any one character.
 
+/// What a `?` in a pattern matches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum QuestionMark {
+    AnyCharacter,
+    Itself,
+}
+
 /// Returns whether `text` matches `pattern`. The work is bounded by [`cost`].
 pub fn is_like(text: &str, pattern: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else {
-        return strip(text.chars(), pattern.chars()).is_some_and(|rest| rest.as_str().is_empty());
-    };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(mut between) = strip(text.chars(), first.chars()) else { return false };
-    if strip(between.by_ref().rev(), last.chars().rev()).is_none() {
-        return false;
-    }
-    // The leftmost match of each part leaves the most text for the later parts, so no backtracking is needed.
-    middle.split('*').try_fold(between.as_str(), after).is_some()
+    matches(text, pattern.split('*'), QuestionMark::AnyCharacter)
+}
+
+/// Returns whether `text` matches a pattern whose only wildcard is `*`, given as the literal `parts` between its
+/// asterisks. Takes linear time and does not allocate.
+pub fn matches_parts<'a>(text: &str, parts: impl DoubleEndedIterator<Item = &'a str>) -> bool {
+    matches(text, parts, QuestionMark::Itself)
 }
 
 /// Returns an upper bound on the steps that [`is_like`] takes with this pattern: a fixed number per call, and a number
@@ -22,14 +26,42 @@ pub fn cost(pattern: &str) -> (usize, usize) {
     (pattern.len(), parts.filter(|part| part.contains('?')).map(str::len).max().unwrap_or(1))
 }
 
+fn matches<'a>(text: &str, mut parts: impl DoubleEndedIterator<Item = &'a str>, mark: QuestionMark) -> bool {
+    let Some(rest) = parts.next().and_then(|first| strip_prefix(text, first, mark)) else { return false };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    let Some(between) = strip_suffix(rest, last, mark) else { return false };
+    // The leftmost match of each part leaves the most text for the later parts, so no backtracking is needed.
+    parts.try_fold(between, |rest, part| after(rest, part, mark)).is_some()
+}
+
+fn is_literal(part: &str, mark: QuestionMark) -> bool {
+    mark == QuestionMark::Itself || !part.contains('?')
+}
+
+fn strip_prefix<'a>(text: &'a str, part: &str, mark: QuestionMark) -> Option<&'a str> {
+    if is_literal(part, mark) {
+        return text.strip_prefix(part);
+    }
+    strip(text.chars(), part.chars()).map(|rest| rest.as_str())
+}
+
+fn strip_suffix<'a>(text: &'a str, part: &str, mark: QuestionMark) -> Option<&'a str> {
+    if is_literal(part, mark) {
+        return text.strip_suffix(part);
+    }
+    let mut rest = text.chars();
+    let is_match = strip(rest.by_ref().rev(), part.chars().rev()).is_some();
+    is_match.then_some(rest.as_str())
+}
+
 /// Strips a prefix that matches `part` from `text`. Returns `None` if the text does not start with a match.
 fn strip<T: Iterator<Item = char>>(mut text: T, mut part: impl Iterator<Item = char>) -> Option<T> {
     part.all(|expected| text.next().is_some_and(|found| expected == '?' || expected == found)).then_some(text)
 }
 
 /// Returns the text after the first match of `part`, a piece of a pattern without `*`.
-fn after<'a>(text: &'a str, part: &str) -> Option<&'a str> {
-    if !part.contains('?') {
+fn after<'a>(text: &'a str, part: &str, mark: QuestionMark) -> Option<&'a str> {
+    if is_literal(part, mark) {
         return text.split_once(part).map(|(_, rest)| rest);
     }
     text.char_indices().find_map(|(at, _)| strip(text[at..].chars(), part.chars())).map(|rest| rest.as_str())
@@ -55,6 +87,22 @@ mod tests {
         fn matching_agrees_with_a_naive_implementation(text in "[aé*]{0,6}", pattern in "[aé*?]{0,6}") {
             let chars = |text: &str| text.chars().collect::<Vec<_>>();
             proptest::prop_assert_eq!(is_like(&text, &pattern), by_definition(&chars(&text), &chars(&pattern)));
+        }
+    }
+
+    #[test]
+    fn literal_parts_have_no_wildcards() {
+        let rows: [(&str, &[&str], bool); 7] = [
+            ("a?c", &["a?c"], true),
+            ("abc", &["a?c"], false),
+            ("abc", &["", "?", ""], false),
+            ("abc", &["", "?"], false),
+            ("a*-b", &["a*", "b"], true),
+            ("ax-b", &["a*", "b"], false),
+            ("a", &["a", "a"], false),
+        ];
+        for (text, parts, expected) in rows {
+            assert_eq!(matches_parts(text, parts.iter().copied()), expected, "{text} {parts:?}");
         }
     }
 

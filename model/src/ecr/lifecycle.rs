@@ -12,6 +12,7 @@ use super::Image;
 use super::limits::{LIFECYCLE_BYTES, LIFECYCLE_RULES, TAG_LENGTH, TAGS_PER_RULE};
 use crate::core::digest::Digest;
 use crate::core::error::ApiError;
+use crate::core::pattern::matches_parts;
 use crate::core::time::Timestamp;
 
 /// A validated lifecycle policy, with its rules sorted by priority.
@@ -163,7 +164,7 @@ impl Selection {
     /// the tags.
     fn selects(&self, tags: &[String]) -> bool {
         let has_prefix = |prefix: &String| tags.iter().any(|tag| tag.starts_with(prefix));
-        let has_pattern = |pattern: &String| tags.iter().any(|tag| matches(tag, pattern));
+        let has_pattern = |pattern: &String| tags.iter().any(|tag| matches_parts(tag, pattern.split('*')));
         match self.tag_status {
             TagStatus::Any => true,
             TagStatus::Untagged => tags.is_empty(),
@@ -175,17 +176,8 @@ impl Selection {
     }
 }
 
-/// Matches `*` wildcards in linear time and without allocating, because every tag is tested against every pattern.
-fn matches(tag: &str, pattern: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return tag == pattern };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = tag.strip_prefix(first).and_then(|tag| tag.strip_suffix(last));
-    inner.and_then(|tag| middle.split('*').try_fold(tag, |tag, part| Some(tag.split_once(part)?.1))).is_some()
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
     use serde_json::{Value, json};
 
     use super::*;
@@ -220,12 +212,5 @@ mod tests {
         let rule = json!({"rulePriority": 1, "selection": keep("any"), "action": {"type": "expire"}});
         Policy::parse(&format!("\u{feff}{}\r\n", json!({"rules": [rule]}))).unwrap();
         parse(&[with("storageClass", json!("standard"))]).unwrap();
-    }
-
-    proptest! {
-        #[test]
-        fn wildcard_matching_agrees_with_the_core_pattern_matcher(tag in "[ab]{0,6}", pattern in "[ab*]{0,6}") {
-            prop_assert_eq!(matches(&tag, &pattern), crate::core::pattern::is_like(&tag, &pattern));
-        }
     }
 }

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use crate::core::cidr;
+use crate::core::pattern::matches_parts;
 
 /// Scanning this many bytes of a string counts as one step towards the step limit of a match.
 const BYTES_PER_STEP: usize = 64;
@@ -55,7 +56,9 @@ impl Matcher {
             Self::Range(from, to) => leaf.as_f64().is_some_and(|number| (*from, *to).contains(&number)),
             Self::Prefix(prefix) => text.is_some_and(|text| text.starts_with(prefix)),
             Self::Suffix(suffix) => text.is_some_and(|text| text.ends_with(suffix)),
-            Self::Wildcard(parts) => text.is_some_and(|text| is_like(text, parts)),
+            Self::Wildcard(parts) => {
+                text.is_some_and(|text| matches_parts(text, parts.iter().map(String::as_str)))
+            }
             Self::IgnoreCase(inner) => text.is_some_and(|text| inner.matches(&lower(text).into())),
             Self::Cidr(block) => {
                 text.and_then(|text| text.parse::<IpAddr>().ok()).is_some_and(|ip| block.contains(&ip))
@@ -185,14 +188,4 @@ fn wildcard(text: &str) -> Result<Matcher, String> {
     }
     parts.push(part);
     Ok(Matcher::Wildcard(parts))
-}
-
-/// Returns whether `text` matches a wildcard pattern with the literal `parts`. Taking the first occurrence of each part
-/// is always correct, so no backtracking is needed.
-fn is_like(text: &str, parts: &[String]) -> bool {
-    let [first, middle @ .., last] = parts else { return parts.first().is_some_and(|only| only == text) };
-    let between = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
-    let skip =
-        |rest| middle.iter().try_fold(rest, |rest: &str, part| Some(rest.split_once(part.as_str())?.1));
-    between.and_then(skip).is_some()
 }

@@ -4,6 +4,7 @@ use regex::Regex;
 
 use super::Invalid;
 use super::scan::Scanner;
+use crate::core::pattern::matches_parts;
 
 /// An operator and the operand that a value is compared with.
 #[derive(Clone, Debug)]
@@ -87,7 +88,7 @@ impl Comparison {
     pub(super) fn holds_for_text(&self, text: &str) -> bool {
         let is_like = match &self.operand {
             Operand::Number(_) => false,
-            Operand::Text(parts) => is_like(parts, text),
+            Operand::Text(parts) => matches_parts(text, parts.iter().map(String::as_str)),
             Operand::Regex(regex) => regex.is_match(text),
         };
         is_like == (self.operator == Operator::Equal)
@@ -108,19 +109,4 @@ impl Operand {
     fn wildcard(text: &str) -> Self {
         Self::Text(text.split('*').map(str::to_owned).collect())
     }
-}
-
-/// Whether `text` matches a wildcard pattern, given as the literal `parts` between its asterisks.
-fn is_like(parts: &[String], text: &str) -> bool {
-    let [first, middle @ .., last] = parts else {
-        return parts.first().is_some_and(|only| only == text);
-    };
-    let Some(mut rest) = text.strip_prefix(first.as_str()) else { return false };
-    for part in middle {
-        match rest.find(part.as_str()) {
-            Some(at) => rest = &rest[at + part.len()..],
-            None => return false,
-        }
-    }
-    rest.ends_with(last.as_str())
 }
