@@ -222,11 +222,6 @@ pub fn name_in<'a>(text: &'a str, scope: &Scope) -> Option<&'a str> {
     if text.starts_with("arn:") { text.strip_prefix(scope.alarm("").as_str()) } else { Some(text) }
 }
 
-/// Returns whether an alarm action is an HTTP or HTTPS URL.
-pub fn is_url(action: &str) -> bool {
-    action.starts_with("http://") || action.starts_with("https://")
-}
-
 /// A state transition of an alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transition {

@@ -9,6 +9,7 @@ pub mod diff;
 pub mod digest;
 pub mod enums;
 pub mod error;
+pub mod http_url;
 pub mod id;
 pub mod limits;
 pub mod messagepack;

@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::digest::Digest;
+use crate::core::http_url;
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
@@ -98,6 +99,6 @@ impl CacheRule {
     /// Returns the upstream registry's origin: the scheme, host and port of its URL.
     pub fn origin(&self) -> String {
         let url = self.url.trim_end_matches('/');
-        if url.contains("://") { url.to_owned() } else { format!("https://{url}") }
+        if http_url::has_scheme(url) { url.to_owned() } else { format!("https://{url}") }
     }
 }

@@ -76,6 +76,12 @@ pub struct IdentityProvider {
     pub generation: Generation,
 }
 
+/// Returns an OpenID Connect issuer URL in its stored form: without `https://` and trailing slashes. The result is empty
+/// for any other scheme.
+pub fn stored_issuer(url: &str) -> &str {
+    url.strip_prefix("https://").unwrap_or_default().trim_end_matches('/')
+}
+
 // === impl Tables ===
 
 impl Tables {

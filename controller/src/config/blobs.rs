@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use berth_model::core::http_url;
 use berth_process::config::NonZeroDuration;
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -161,11 +162,7 @@ fn is_name(name: &str) -> bool {
 /// Returns whether `url` is a valid S3 endpoint. The S3 client panics on a URL that it cannot parse, so this check is
 /// stricter than its parser.
 fn is_endpoint(url: &str) -> bool {
-    let has_scheme = url.starts_with("http://") || url.starts_with("https://");
-    has_scheme
-        && !url.contains(['@', '?', '#'])
-        && url.parse::<Uri>().is_ok()
-        && reqwest::Url::parse(url).is_ok()
+    http_url::parse(url).is_some() && !url.contains(['@', '?', '#']) && url.parse::<Uri>().is_ok()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use berth_model::access::Mode;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
 use berth_model::iam::policy::Context;
+use berth_model::iam::stored_issuer;
 use berth_model::iam::trust::{Visitor, admits};
 use berth_model::state::Installation;
 use berth_proto::sts::v1 as pb;
@@ -11,7 +12,7 @@ use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
 use tonic::{Request, Response};
 
 use crate::api::audit::record::{CallRecord, Checked, Verdict};
-use crate::api::auth::oidc::{issuer, place};
+use crate::api::auth::oidc::issuer;
 use crate::api::auth::{Assumed, Claims, Origin, Principal};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
@@ -117,7 +118,7 @@ impl SecurityTokens for Handlers {
         let issuer = issuer(token).ok_or_else(|| {
             Error::from(ApiError::new(invalid, "The ID Token provided is not a valid JWT."))
         })?;
-        let provider = view.identity_provider(place(&issuer)).ok_or_else(|| {
+        let provider = view.identity_provider(stored_issuer(&issuer)).ok_or_else(|| {
             let text = format!("No OpenIDConnect provider found in your account for {issuer}");
             Error::from(ApiError::new(invalid, text))
         })?;

@@ -12,11 +12,10 @@ use crate::application_autoscaling::{
 use crate::cloudwatch::evaluate::{AlarmState, MORE};
 use crate::cloudwatch::metric::{Source, Statistic, floor};
 use crate::cloudwatch::query::{self, Range};
-use crate::cloudwatch::{
-    Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch, is_url,
-};
+use crate::cloudwatch::{Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch};
 use crate::command::Command;
 use crate::core::arn::uuid;
+use crate::core::http_url;
 use crate::core::id::Ids;
 use crate::core::time::Timestamp;
 use crate::ecs::service::ServiceStatus;
@@ -96,7 +95,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
                 // `DeleteAlarmMuteRule`.
                 Some(_) if standing.state == AlarmState::Alarm => continue,
                 Some(rule) => format!("the rule {} muted it", rule.name),
-                None if is_url(action) => continue,
+                None if http_url::has_scheme(action) => continue,
                 None if topic::is_topic(action) => {
                     plan.commands.extend(topic::notify(alarm, action, view, now, ids));
                     continue;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_model::core::error::{ApiError, Exception};
-use berth_model::iam::IdentityProvider;
+use berth_model::core::http_url;
+use berth_model::iam::{IdentityProvider, stored_issuer};
 use berth_process::jwt::{KeySet, Token, seconds};
 use berth_process::telemetry::chain;
 use jsonwebtoken::Algorithm;
@@ -54,11 +55,6 @@ pub(crate) fn issuer(token: &str) -> Option<String> {
     Some(payload.get("iss")?.as_str()?.to_owned())
 }
 
-/// Returns an issuer URL in its stored form: without `https://` and trailing slashes.
-pub(crate) fn place(issuer: &str) -> &str {
-    issuer.strip_prefix("https://").unwrap_or_default().trim_end_matches('/')
-}
-
 // === impl Providers ===
 
 impl Providers {
@@ -99,7 +95,7 @@ impl Providers {
         }
         let issuers = claims.get("iss").map(Vec::as_slice).unwrap_or_default();
         let audiences = claims.get("aud").map(Vec::as_slice).unwrap_or_default();
-        if !issuers.iter().any(|issuer| place(issuer) == provider.place) {
+        if !issuers.iter().any(|issuer| stored_issuer(issuer) == provider.place) {
             return Err(refuse("The ID Token is of another provider."));
         }
         if !audiences.iter().any(|audience| provider.audiences.contains(audience)) {
@@ -148,7 +144,9 @@ impl Providers {
 
     async fn fetch(&self, place: &str) -> Result<KeySet, String> {
         let discovery = self.get(&format!("https://{place}/.well-known/openid-configuration")).await?;
-        let url = discovery["jwks_uri"].as_str().filter(|url| url.starts_with("https://"));
+        let url = discovery["jwks_uri"]
+            .as_str()
+            .filter(|url| http_url::parse(url).is_some_and(|parts| parts.scheme == "https"));
         let keys = self.get(url.ok_or("its configuration names no https jwks_uri")?).await?;
         KeySet::parse(keys.to_string().as_bytes())
             .map_err(|error| format!("its keys cannot be read: {error}"))

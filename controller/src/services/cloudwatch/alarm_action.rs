@@ -7,9 +7,10 @@ use std::fmt;
 use std::time::Duration;
 
 use berth_model::cloudwatch::limits::NOTIFICATION_AGE_SECONDS;
-use berth_model::cloudwatch::{Alarm, Command as Change, Deed, NOTIFY_LEVEL, Notification, is_url};
+use berth_model::cloudwatch::{Alarm, Command as Change, Deed, NOTIFY_LEVEL, Notification};
 use berth_model::command::Command;
 use berth_model::core::arn::uuid;
+use berth_model::core::http_url;
 use berth_model::core::time::Timestamp;
 use berth_model::state::{State, View};
 use serde_json::json;
@@ -94,7 +95,7 @@ fn due<'a>(state: &State, alarms: impl IntoIterator<Item = &'a Alarm>, now: Time
     let muted = std::cell::LazyCell::new(|| state.cloudwatch().muted(now));
     for alarm in alarms.into_iter().filter(|alarm| alarm.is_enabled) {
         let Some(since) = alarm.standing.since else { continue };
-        let mut urls = alarm.open_actions().filter(|action| is_url(action)).peekable();
+        let mut urls = alarm.open_actions().filter(|action| http_url::has_scheme(action)).peekable();
         let is_quiet = || {
             muted.contains_key(alarm.name.as_str())
                 || state.cloudwatch().suppressed_by(alarm, state.scope(), now).is_some()

@@ -1,7 +1,7 @@
 //! The permissions that each IAM operation requires. Source: the Service Authorization Reference for IAM.
 
 use berth_model::iam::entity::{Header, arn, split_arn};
-use berth_model::iam::validate;
+use berth_model::iam::{stored_issuer, validate};
 use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
 
@@ -265,7 +265,7 @@ fn providers(operations: &mut Operations) {
     operations.add::<pb::CreateOpenIdConnectProviderRequest>(
         "CreateOpenIDConnectProvider",
         |request, needs| {
-            let place = request.url().strip_prefix("https://").unwrap_or_default().trim_end_matches('/');
+            let place = stored_issuer(request.url());
             let new = Resource::new(needs.deployment.scope().identity_provider(place));
             create(new, "iam:TagOpenIDConnectProvider", &request.tags, needs);
         },

@@ -15,10 +15,11 @@ use crate::cloudwatch::mute::MuteRule;
 use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::suppress::Suppressor;
 use crate::cloudwatch::{
-    Alarm, Command as Change, Figures, Standing, Subject, Transition, Watch, is_url, name_in, query,
+    Alarm, Command as Change, Figures, Standing, Subject, Transition, Watch, name_in, query,
 };
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
+use crate::core::http_url;
 use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::core::wire::Wire;
 use crate::state::State;
@@ -149,7 +150,9 @@ fn accept(
         if actions.len() > ACTIONS {
             return Err(invalid(format!("An alarm can have at most {ACTIONS} actions for each state.")));
         }
-        if let Some(wrong) = actions.iter().find(|action| !action.starts_with("arn:") && !is_url(action)) {
+        if let Some(wrong) =
+            actions.iter().find(|action| !action.starts_with("arn:") && http_url::parse(action).is_none())
+        {
             return Err(invalid(format!("Invalid arn syntax: {wrong}")));
         }
     }

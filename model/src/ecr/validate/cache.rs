@@ -4,6 +4,7 @@ use berth_proto::ecr::v1 as pb;
 
 use super::{bounds, check_registry, registry_id};
 use crate::core::error::{ApiError, EcrError};
+use crate::core::http_url;
 use crate::core::page::Order;
 use crate::core::time::Timestamp;
 use crate::ecr::name::check_repository;
@@ -150,8 +151,9 @@ fn prefix(text: &str) -> Result<String, ApiError> {
 }
 
 fn check_url(url: &str) -> Result<(), ApiError> {
-    let authority = ["https://", "http://"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url);
-    let authority = authority.trim_end_matches('/');
+    let full = if http_url::has_scheme(url) { url.to_owned() } else { format!("https://{url}") };
+    let origin = http_url::parse(&full).filter(|parts| parts.rest.bytes().all(|byte| byte == b'/'));
+    let authority = origin.map_or("", |parts| parts.authority);
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
     if (1..=255).contains(&authority.len()) && authority.bytes().all(is_allowed) && url.len() <= 300 {
         return Ok(());

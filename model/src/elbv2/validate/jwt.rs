@@ -4,6 +4,7 @@
 use berth_proto::elb::v2 as pb;
 
 use crate::core::error::{ApiError, Exception};
+use crate::core::http_url;
 
 /// The action's `Type` in the API.
 pub(super) const TYPE: &str = "jwt-validation";
@@ -24,8 +25,7 @@ pub(super) fn parse(action: &pb::Action, protocol: &str) -> Result<pb::Action, A
     }
     let check = action.jwt_validation_config.clone().unwrap_or_default();
     let (url, issuer) = (check.jwks_endpoint(), check.issuer());
-    let has_host =
-        url.strip_prefix("https://").is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'));
+    let has_host = http_url::parse(url).is_some_and(|url| url.scheme == "https" && !url.authority.is_empty());
     if !has_host || url.len() > LENGTH || !url.bytes().all(|byte| (0x21..=0x7e).contains(&byte)) {
         let text = format!("JwksEndpoint '{url}' must be an https URL with at most {LENGTH} characters");
         return Err(ApiError::invalid(text));

@@ -9,6 +9,7 @@ use prost::Message as _;
 use super::{check_name, invalid, page_of};
 use crate::core::arn::{Scope, uuid};
 use crate::core::error::{ApiError, Exception};
+use crate::core::http_url;
 use crate::core::wire::Wire;
 use crate::events::limits::SETTINGS_BYTES;
 use crate::events::{Command, Connection, view};
@@ -187,11 +188,10 @@ pub(super) fn check_header(name: &str, value: &str) -> Result<(), ApiError> {
 
 /// Validates an HTTP or HTTPS URL. The error message does not include the URL, which may be a secret.
 pub(super) fn check_url(field: &str, url: &str) -> Result<(), ApiError> {
-    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://")).unwrap_or_default();
-    let authority = rest.split(['/', '?']).next().unwrap_or_default();
+    let authority = http_url::parse(url).map_or("", |parts| parts.authority);
     let is_of_host = |it: u8| it.is_ascii_alphanumeric() || b".-_:[]".contains(&it);
     let is_of_url = |it: u8| it.is_ascii_graphic() && !b"\"#<>\\^`".contains(&it);
-    if authority.is_empty() || !authority.bytes().all(is_of_host) || !rest.bytes().all(is_of_url) {
+    if authority.is_empty() || !authority.bytes().all(is_of_host) || !url.bytes().all(is_of_url) {
         return Err(invalid(format!(
             "{field} must be an http or https URL, without a user name or a fragment."
         )));

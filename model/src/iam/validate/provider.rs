@@ -5,8 +5,8 @@ use berth_proto::iam::v1 as pb;
 use super::{missing, retag, tags};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
-use crate::iam::IdentityProvider;
 use crate::iam::limits::IDENTITY_PROVIDERS;
+use crate::iam::{IdentityProvider, stored_issuer};
 use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
@@ -22,7 +22,6 @@ pub fn create(
     admission: &Admission,
 ) -> Accepted<String> {
     let url = request.url();
-    let place = url.strip_prefix("https://").map(|place| place.trim_end_matches('/'));
     let is_plain = |place: &&str| {
         let is_allowed = |char: char| char.is_ascii_alphanumeric() || ".-_/:~".contains(char);
         !place.is_empty()
@@ -30,7 +29,7 @@ pub fn create(
             && place.len() <= URL_LENGTH
             && place.chars().all(is_allowed)
     };
-    let place = place.filter(is_plain).ok_or_else(|| {
+    let place = Some(stored_issuer(url)).filter(is_plain).ok_or_else(|| {
         ApiError::invalid(format!("The URL {url:?} is not valid: https://, a host, and no query, of at most {URL_LENGTH} characters."))
     })?;
     if view.identity_provider(place).is_some() {

@@ -8,6 +8,7 @@ use super::{bounds, check_arn, command, find as find_topic, invalid, is_object, 
 use crate::command::Command;
 use crate::core::arn::uuid;
 use crate::core::error::{ApiError, SnsError};
+use crate::core::http_url;
 use crate::core::page::{Order, Page};
 use crate::events::outbox::Origin;
 use crate::events::pattern::Pattern;
@@ -201,13 +202,10 @@ fn shown(protocol: Protocol, endpoint: &str) -> Result<String, ApiError> {
     if matches!(protocol, Protocol::Email | Protocol::EmailJson) {
         return Ok(endpoint.to_owned());
     }
-    let is_scheme = |scheme: &str| {
-        scheme == protocol.as_str() || (protocol == Protocol::Chat && ["http", "https"].contains(&scheme))
-    };
-    let url = endpoint.split_once("://").filter(|(scheme, _)| is_scheme(scheme));
-    let (scheme, rest) =
+    let url =
+        http_url::parse(endpoint).filter(|url| protocol == Protocol::Chat || url.scheme == protocol.as_str());
+    let http_url::Parts { scheme, authority, rest: path } =
         url.ok_or_else(|| invalid("The endpoint must be an http or https URL that matches the protocol."))?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     Ok(match (protocol, login.split_once(':')) {
         (Protocol::Chat, _) => format!("{scheme}://{host}/****"),

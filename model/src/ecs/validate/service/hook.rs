@@ -15,6 +15,7 @@ use prost_types::{Struct, Value};
 
 use crate::core::enums::{member, members};
 use crate::core::error::ApiError;
+use crate::core::http_url;
 use crate::core::wire::Wire;
 use crate::ecs::limits::HOOKS;
 use crate::ecs::service::rollout::Stage;
@@ -59,9 +60,7 @@ fn one(hook: &pb::DeploymentLifecycleHook, is_shifting: bool, view: &State) -> R
         (false, text) if text.starts_with("arn:") && text.contains(":lambda:") => {
             return Err(unsupported("A Lambda function as a lifecycle hook"));
         }
-        (false, text) if text.starts_with("http://") || text.starts_with("https://") => {
-            HookTarget::Webhook(text.to_owned())
-        }
+        (false, text) if http_url::has_scheme(text) => HookTarget::Webhook(text.to_owned()),
         (false, text) => task(text, hook.hook_details.as_ref(), view)?,
     };
     let details = hook.hook_details.clone().map(Wire::new);
