@@ -205,11 +205,6 @@ pub fn resource_part<'a>(kind: &str, text: &'a str) -> Result<&'a str, NotThisKi
         .ok_or(NotThisKind)
 }
 
-/// Returns the last segment of a name or ARN, such as `web` for `service/c/web`.
-pub fn short_name<'a>(kind: &str, text: &'a str) -> Result<&'a str, NotThisKind> {
-    resource_part(kind, text).map(|part| part.rsplit('/').next().unwrap_or(part))
-}
-
 /// Returns the region of an ARN, or `None` for a short name.
 pub fn region_of(text: &str) -> Option<&str> {
     parts_of(text).map(|(region, _)| region)

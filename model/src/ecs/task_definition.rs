@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::{Family, TaskDefinitionKey};
+use crate::core::id::TaskDefinitionKey;
 use crate::core::tag::Tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
@@ -100,14 +100,6 @@ pub struct ContainerFacts {
     /// The number of GPUs that the container reserves exclusively.
     #[serde(default)]
     pub gpus: u32,
-}
-
-/// The revision counter of a task definition family.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FamilyCounter {
-    pub family: Family,
-    /// The highest revision number ever assigned. It never decreases, even after deletions.
-    pub last_revision: u32,
 }
 
 // === impl TaskDefinitionStatus ===

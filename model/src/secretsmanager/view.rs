@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::iam::policy::Attached;
 use crate::secretsmanager::Secret;
 use crate::state::State;
 
@@ -12,12 +11,6 @@ impl State {
     /// Returns the secret with this name, even if it is scheduled for deletion.
     pub fn secret(&self, name: &str) -> Option<&Arc<Secret>> {
         self.secrets.get(name)
-    }
-
-    /// Returns the resource policy of the secret with this name.
-    pub fn secret_policy(&self, name: &str) -> Option<Attached<'_>> {
-        let secret = self.secret(name)?;
-        secret.policy.as_ref().map(|document| Attached { name: &secret.name, document })
     }
 
     /// Returns all secrets sorted by name, including those scheduled for deletion.

@@ -40,11 +40,6 @@ impl NonZeroBytes {
     pub const fn get(self) -> u64 {
         self.0.get()
     }
-
-    /// Returns the number of bytes as a `usize`, saturating at `usize::MAX`.
-    pub fn as_usize(self) -> usize {
-        usize::try_from(self.get()).unwrap_or(usize::MAX)
-    }
 }
 
 impl FromStr for NonZeroBytes {

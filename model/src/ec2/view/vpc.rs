@@ -82,22 +82,10 @@ pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
     })
 }
 
-/// Returns the user-created subnets of a VPC, ordered by id. Default subnets are not included.
-pub fn subnets_in(view: &State, vpc_id: &str) -> Vec<SubnetInfo> {
-    let created = view.vpcs().all::<Subnet>().filter(|(_, it)| it.vpc_id == vpc_id && it.cidr.is_some());
-    created.filter_map(|(id, _)| subnet(view, id)).collect()
-}
-
 /// Returns the VPC of the first of these subnets that exists, or else the default VPC.
 pub fn vpc_of_subnets<'a>(view: &State, ids: impl IntoIterator<Item = &'a str>) -> String {
     let stored = ids.into_iter().find_map(|id| view.vpcs().get::<Subnet>(id));
     stored.map_or_else(|| default_vpc_id(view), |subnet| subnet.vpc_id.clone())
-}
-
-/// Returns the id of a security group's VPC, or `None` if the group does not exist.
-pub fn group_vpc(view: &State, security_group_id: &str) -> Option<String> {
-    let group = view.group_or_default(security_group_id)?;
-    Some(group.vpc_id.clone().unwrap_or_else(|| default_vpc_id(view)))
 }
 
 /// Returns the id of a VPC's default security group. The default VPC's group is not stored until it is first changed.
