@@ -57,7 +57,10 @@ fn no_layer_of_the_model_imports_a_higher_layer() {
 fn upward_imports(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for (from, targets) in imports("model", files) {
-        let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from));
+        // `apply` must give the same result for a log entry in every version, while planning and validation may change.
+        let decides =
+            |to: &str| from.ends_with("apply") && (to.ends_with("plan") || to.ends_with("validate"));
+        let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from) || decides(to));
         found.extend(upward.map(|(to, location)| format!("{location}: {from} imports {to}")));
     }
     found
@@ -173,6 +176,15 @@ fn an_indirect_cycle_is_found() {
     assert_eq!(cycles(&imports("agent", &files)), ["a → b → c → a", "b → c → a → b", "c → a → b → c"]);
     assert_eq!(cycles(&imports("agent", &files[..2])), Vec::<String>::new());
     assert_eq!(cycles(&merge(imports("agent", &files), &["a", "b"])), ["a+b → c → a+b", "c → a+b → c"]);
+}
+
+#[test]
+fn an_import_of_plan_or_validate_by_apply_is_found() {
+    for (text, count) in
+        [("use crate::ecs::plan::gpu;", 1), ("use super::validate;", 1), ("use super::view;", 0)]
+    {
+        assert_eq!(upward_imports(&[file("model/src/acm/apply.rs", text)]).len(), count, "{text}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use berth_model::core::digest::Digest;
-use berth_model::ecr::validate::layer;
+use berth_model::ecr::view;
 use berth_proto::ecr::v1 as pb;
 use http::request::Parts;
 use http::{HeaderName, StatusCode, header};
@@ -29,7 +29,8 @@ pub(super) async fn head(call: &Call<'_>, name: &str, digest: &Digest) -> Result
         (!layer.is_stored && view.ecr().cache_rule(name).is_some()).then_some(layer.size)
     };
     let size = stored.or_else(promised);
-    let size = size.ok_or_else(|| Failure::new(Code::BlobUnknown, layer::not_found(name, digest).message))?;
+    let size =
+        size.ok_or_else(|| Failure::new(Code::BlobUnknown, view::layer_not_found(name, digest).message))?;
     Ok((headers(digest, size), Body::empty()).into_response())
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::limits::{CACHE_RULES, ENTRIES, HOSTS, REPOSITORIES};
 use super::repository::exceeded;
 use super::view::{self, Usage};
-use super::{CacheRule, Command, Deletion, PutImage, Repository, Setting, validate};
+use super::{CacheRule, Command, Deletion, PutImage, Repository, Setting};
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
 use crate::command::Reply;
@@ -30,7 +30,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         }
         Command::AddLayer { repository, digest, size } => add_layer(context, repository, digest, *size)?,
         Command::MountLayer { repository, digest, from } => {
-            let size = validate::layer::stored(view::repository(from, context.state)?, digest)?.size;
+            let size = view::layer(view::repository(from, context.state)?, digest)?.size;
             add_layer(context, repository, digest, size)?;
         }
         Command::TouchLayers { repository, digests } => edit(context, repository, |repository, _| {
@@ -60,12 +60,12 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         })?,
         Command::CreateCacheRule(rule) => create_rule(context.state, rule)?,
         Command::UpdateCacheRule { prefix, credential_arn } => {
-            let rule = validate::cache::find(prefix, context.state)?.clone();
+            let rule = view::cache_rule(prefix, context.state)?.clone();
             let rule = CacheRule { credential_arn: credential_arn.clone(), updated_at: now, ..rule };
             context.state.ecr.cache_rules.insert(prefix.clone(), rule);
         }
         Command::DeleteCacheRule(prefix) => {
-            validate::cache::find(prefix, context.state)?;
+            view::cache_rule(prefix, context.state)?;
             context.state.ecr.cache_rules.remove(prefix);
         }
         Command::AddHost(host) => {
@@ -211,7 +211,7 @@ fn delete_images(repository: &mut Repository, deletions: &[Deletion], region: &S
             doomed.insert(digest.clone());
         }
     }
-    for digest in validate::image::unlisted(repository, doomed) {
+    for digest in view::unlisted(repository, doomed) {
         if usage.needs(&digest) { repository.hide(&digest) } else { repository.remove(&digest, now) }
     }
 }
@@ -227,7 +227,7 @@ fn expire_images(
         |digest, tags: &Vec<String>| repository.images.get(digest).is_some_and(|it| it.tags == *tags);
     let unused = images.iter().filter(|(digest, tags)| is_unchanged(digest, tags) && !usage.needs(digest));
     let doomed = unused.map(|(digest, _)| digest.clone()).collect();
-    for digest in validate::image::unlisted(repository, doomed) {
+    for digest in view::unlisted(repository, doomed) {
         repository.remove(&digest, now);
     }
 }

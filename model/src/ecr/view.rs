@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lifecycle::Policy;
 use super::name::{check_repository, split_image};
-use super::{Image, Local, Repository, Tables};
+use super::{CacheRule, Image, Layer, Local, Repository, Tables};
 use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError};
 use crate::core::time::Timestamp;
@@ -32,6 +32,39 @@ pub fn repository<'a>(name: &str, region: &'a State) -> Result<&'a Repository, A
             format!("The repository with name '{name}' does not exist in the registry with id '{account}'");
         ApiError::new(EcrError::RepositoryNotFound.into(), message)
     })
+}
+
+/// Returns a layer whose bytes are in the blob store, or a not-found error.
+pub fn layer<'a>(repository: &'a Repository, digest: &Digest) -> Result<&'a Layer, ApiError> {
+    repository.layer(digest).ok_or_else(|| layer_not_found(&repository.name, digest))
+}
+
+/// The error for a layer that a repository does not have.
+pub fn layer_not_found(repository: &str, digest: &Digest) -> ApiError {
+    let message = format!("The layer {digest} does not exist in the repository '{repository}'");
+    ApiError::new(EcrError::LayersNotFound.into(), message)
+}
+
+/// Returns the pull-through cache rule with this prefix.
+pub fn cache_rule<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, ApiError> {
+    region.ecr.cache_rules.get(prefix.trim_end_matches('/')).ok_or_else(|| {
+        let message = format!("The pull through cache rule with the prefix '{prefix}' does not exist.");
+        ApiError::new(EcrError::PullThroughCacheRuleNotFound.into(), message)
+    })
+}
+
+/// Returns the images in `doomed` that can be deleted. An image is kept if a remaining index lists it.
+pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) -> BTreeSet<Digest> {
+    let mut survivors: Vec<&Image> =
+        repository.visible().filter(|(digest, _)| !doomed.contains(digest)).map(|(_, image)| image).collect();
+    while let Some(image) = survivors.pop() {
+        for child in image.manifest.children.keys() {
+            if doomed.remove(child) {
+                survivors.extend(repository.images.get(child).map(|image| &**image));
+            }
+        }
+    }
+    doomed
 }
 
 /// The ARN of a repository.

@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod daemon;
 pub mod fargate;
 pub mod fit;
+pub mod gpu;
 pub(crate) mod launch;
 pub mod name;
 pub mod task_count;

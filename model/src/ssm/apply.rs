@@ -6,7 +6,6 @@ use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
 use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
 use crate::ssm::parameter::Parameter;
-use crate::ssm::validate::parameter::label;
 
 pub(crate) fn put_parameter(context: &mut Context<'_>, put: &PutParameter) -> Reply {
     let current = context.state.parameters.get(&put.name).map_or(0, |known| known.latest().version);
@@ -41,7 +40,7 @@ pub(crate) fn label_parameter(context: &mut Context<'_>, change: &LabelParameter
     if known.version(change.version).is_none() {
         return Err(gone("parameter version", format!("{}:{}", change.name, change.version)));
     }
-    label::check_room(known, change.version, &change.set)?;
+    known.check_label_limit(change.version, &change.set)?;
     let known = Arc::make_mut(known);
     known.unlabel(change.version, &change.removed);
     known.label(change.version, &change.set);

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
-use crate::ssm::limits::PARAMETER_VERSIONS;
+use crate::ssm::limits::{LABELS_PER_PARAMETER_VERSION, PARAMETER_VERSIONS};
 
 /// The type of a parameter's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +106,22 @@ impl Parameter {
             self.versions.remove(oldest);
         }
         self.versions.push(Arc::new(version));
+    }
+
+    /// Checks that adding `labels` keeps a parameter version within the limit on labels.
+    pub(crate) fn check_label_limit(&self, version: u64, labels: &[String]) -> Result<(), ApiError> {
+        let own = self.version(version).map(|version| version.labels.as_slice()).unwrap_or_default();
+        let count = own.iter().filter(|label| !labels.contains(label)).count() + labels.len();
+        if count <= LABELS_PER_PARAMETER_VERSION {
+            return Ok(());
+        }
+        // The space between the two sentences of this error is missing on purpose, to match the message of AWS
+        // Systems Manager.
+        let text = format!(
+            "A parameter version can have maximum {LABELS_PER_PARAMETER_VERSION} labels.Move one or more labels to \
+             another version and try again."
+        );
+        Err(ApiError::new(Exception::ParameterVersionLabelLimitExceeded, text))
     }
 
     /// Adds `labels` to a version, and removes them from all other versions.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use berth_model::core::digest::{Algorithm, Digest};
 use berth_model::core::error::{ApiError, EcrError, Exception};
-use berth_model::ecr::validate::layer;
 use berth_model::ecr::{self, Reference, view};
 use berth_model::state::RegionView;
 use bytes::Bytes;
@@ -147,7 +146,7 @@ impl Content {
         digest: &Digest,
     ) -> Result<Stored, Error> {
         let view = self.cache_layer(self.view(region).await?, repository, digest).await?;
-        let size = layer::stored(view::repository(repository, &view)?, digest)?.size;
+        let size = view::layer(view::repository(repository, &view)?, digest)?.size;
         Ok(Stored { digest: digest.clone(), size })
     }
 

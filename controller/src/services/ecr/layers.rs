@@ -117,7 +117,7 @@ pub(super) async fn download_url(
         let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
         let digest = name::digest(request.layer_digest())?;
         if !repository.layers.contains_key(&digest) {
-            return Err(layer::not_found(&repository.name, &digest));
+            return Err(view::layer_not_found(&repository.name, &digest));
         }
         let region = Chosen(view.region().cloned());
         Ok(pb::GetDownloadUrlForLayerResponse {

@@ -7,7 +7,7 @@ use berth_model::core::digest::Digest;
 use berth_model::ecr::limits::MANIFEST_BYTES;
 use berth_model::ecr::manifest::{DOCKER_IMAGE, DOCKER_INDEX, OCI_IMAGE, OCI_INDEX};
 use berth_model::ecr::validate::{cache, check_registry};
-use berth_model::ecr::{CacheRule, Reference};
+use berth_model::ecr::{CacheRule, Reference, view};
 use berth_model::state::State;
 use berth_process::telemetry::chain;
 use berth_proto::ecr::v1 as pb;
@@ -65,7 +65,7 @@ pub(super) async fn validate(
     let view = handlers.shared().linearized_view(Chosen::of(request.extensions())).await?;
     let request = request.into_inner();
     check_registry(request.registry_id(), &view).map_err(Error::from)?;
-    let rule = cache::find(request.ecr_repository_prefix(), &view).map_err(Error::from)?;
+    let rule = view::cache_rule(request.ecr_repository_prefix(), &view).map_err(Error::from)?;
     let checked =
         async { Upstream::new(handlers.shared(), rule, &view)?.get("", None, Some(DOCUMENT_TIMEOUT)).await };
     let failure = checked.await.err().map(|failure| format!("Cannot use the upstream registry: {failure}"));

@@ -8,7 +8,7 @@ use crate::core::http_url;
 use crate::core::page::Order;
 use crate::core::time::Timestamp;
 use crate::ecr::name::check_repository;
-use crate::ecr::{CacheRule, Command, ROOT};
+use crate::ecr::{CacheRule, Command, ROOT, view};
 use crate::secretsmanager;
 use crate::state::State;
 use crate::validate::Accepted;
@@ -25,14 +25,6 @@ const UPSTREAMS: [(&str, &str); 9] = [
     ("gitlab-container-registry", "registry.gitlab.com"),
     ("chainguard", "cgr.dev"),
 ];
-
-/// Returns the pull-through cache rule with this prefix.
-pub fn find<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, ApiError> {
-    region.ecr.cache_rules.get(prefix.trim_end_matches('/')).ok_or_else(|| {
-        let message = format!("The pull through cache rule with the prefix '{prefix}' does not exist.");
-        ApiError::new(EcrError::PullThroughCacheRuleNotFound.into(), message)
-    })
-}
 
 /// Validates `CreatePullThroughCacheRule`. Unlike ECR, Berth accepts any registry as the upstream.
 pub fn create(
@@ -79,7 +71,7 @@ pub fn update(
     now: Timestamp,
 ) -> Accepted<pb::UpdatePullThroughCacheRuleResponse> {
     check_registry(request.registry_id(), region)?;
-    let rule = find(request.ecr_repository_prefix(), region)?;
+    let rule = view::cache_rule(request.ecr_repository_prefix(), region)?;
     let credential_arn = credential(request.credential_arn(), region)?;
     let response = pb::UpdatePullThroughCacheRuleResponse {
         ecr_repository_prefix: Some(rule.prefix.clone()),
@@ -99,7 +91,9 @@ pub fn describe(
     check_registry(request.registry_id(), region)?;
     let rules: Vec<&CacheRule> = match request.ecr_repository_prefixes.as_slice() {
         [] => region.ecr.cache_rules.values().collect(),
-        prefixes => prefixes.iter().map(|prefix| find(prefix, region)).collect::<Result<_, _>>()?,
+        prefixes => {
+            prefixes.iter().map(|prefix| view::cache_rule(prefix, region)).collect::<Result<_, _>>()?
+        }
     };
     let bounds = bounds(request.next_token.as_deref(), request.max_results)?;
     let page = bounds.cut(rules, Order::Ascending, |rule| rule.prefix.clone());
@@ -115,7 +109,7 @@ pub fn delete(
     region: &State,
 ) -> Accepted<pb::DeletePullThroughCacheRuleResponse> {
     check_registry(request.registry_id(), region)?;
-    let rule = find(request.ecr_repository_prefix(), region)?;
+    let rule = view::cache_rule(request.ecr_repository_prefix(), region)?;
     let shown = render(rule, region);
     let response = pb::DeletePullThroughCacheRuleResponse {
         ecr_repository_prefix: shown.ecr_repository_prefix,

@@ -173,7 +173,7 @@ pub fn delete(
     };
     let doomed =
         found.iter().filter(|(id, _, image)| is_doomed(id, image)).map(|(_, digest, _)| (*digest).clone());
-    let deletable = unlisted(repository, doomed.collect());
+    let deletable = view::unlisted(repository, doomed.collect());
     let mut deletions = Vec::new();
     for (id, digest, image) in found {
         if id.image_tag.is_none() && !deletable.contains(digest) {
@@ -203,20 +203,6 @@ pub fn scan(id: Option<&pb::ImageIdentifier>, repository: &Repository, error: Ec
         Ok(_) => ApiError::new(error.into(), NO_SCANNER),
         Err(error) => error,
     }
-}
-
-/// Returns the images in `doomed` that can be deleted. An image is kept if a remaining index lists it.
-pub(crate) fn unlisted(repository: &Repository, mut doomed: BTreeSet<Digest>) -> BTreeSet<Digest> {
-    let mut survivors: Vec<&Image> =
-        repository.visible().filter(|(digest, _)| !doomed.contains(digest)).map(|(_, image)| image).collect();
-    while let Some(image) = survivors.pop() {
-        for child in image.manifest.children.keys() {
-            if doomed.remove(child) {
-                survivors.extend(repository.images.get(child).map(|image| &**image));
-            }
-        }
-    }
-    doomed
 }
 
 /// Returns the images with these identifiers, or all images if `ids` is empty.
@@ -272,7 +258,7 @@ fn delete_layers(texts: &[String], repository: &Repository) -> Decided<pb::Batch
     for text in texts {
         let digest = name::digest(text)?;
         let id = identifier(&digest, None);
-        if super::layer::stored(repository, &digest)?.references > 0 {
+        if view::layer(repository, &digest)?.references > 0 {
             response.failures.push(failure(&id, "LayerReferencedByImage", "An image refers to this layer."));
         } else {
             digests.push(digest);

@@ -6,22 +6,11 @@ use berth_proto::ecr::v1 as pb;
 
 use super::{check_batch, find, signed};
 use crate::core::digest::Digest;
-use crate::core::error::{ApiError, EcrError};
+use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
-use crate::ecr::{Command, Layer, Repository, view};
+use crate::ecr::{Command, view};
 use crate::state::State;
 use crate::validate::Decided;
-
-/// Returns a layer whose bytes are in the blob store, or a not-found error.
-pub fn stored<'a>(repository: &'a Repository, digest: &Digest) -> Result<&'a Layer, ApiError> {
-    repository.layer(digest).ok_or_else(|| not_found(&repository.name, digest))
-}
-
-/// The error for a layer that a repository does not have.
-pub fn not_found(repository: &str, digest: &Digest) -> ApiError {
-    let message = format!("The layer {digest} does not exist in the repository '{repository}'");
-    ApiError::new(EcrError::LayersNotFound.into(), message)
-}
 
 /// Performs the first step of `BatchCheckLayerAvailability`. A client does not upload a layer that is reported as
 /// available, so garbage collection must keep that layer. An unreferenced layer therefore gets a new grace period if

@@ -14,11 +14,11 @@ use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
 use crate::ecs::placement::refusal::Reason;
-use crate::ecs::plan::gpu;
 use crate::ecs::resource::{Requirements, Shortage};
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::gpu;
 use crate::state::{Ended, State};
 use crate::volume;
 

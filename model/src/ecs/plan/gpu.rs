@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::core::id::InstanceId;
 use crate::ecs::task::Task;
+use crate::ecs::view::gpu::free;
 use crate::state::State;
 
 /// Assigns free GPUs of its instance to each placed task that needs them. GPUs given to earlier tasks in the slice
@@ -16,15 +17,6 @@ pub fn assign(view: &State, tasks: &mut [Task]) {
         let count = usize::try_from(task.needs.gpus).unwrap_or(usize::MAX).min(free.len());
         task.scheduling.gpu_ids = free.drain(..count).collect();
     }
-}
-
-/// Returns the ids of an instance's GPUs that no task holds.
-pub fn free(view: &State, id: InstanceId) -> Vec<String> {
-    let Some(instance) = view.instance(id) else { return Vec::new() };
-    let holders: Vec<&Task> =
-        view.tasks_on(id).map(|task| &**task).filter(|task| task.held.gpus > 0).collect();
-    let is_free = |gpu: &&String| !holders.iter().any(|task| task.scheduling.gpu_ids.contains(gpu));
-    instance.capacity.gpu_ids.iter().filter(is_free).cloned().collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use super::{missing_version, validation};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::ssm::command::LabelParameter;
-use crate::ssm::limits::LABELS_PER_PARAMETER_VERSION;
 use crate::ssm::parameter::{Parameter, ParameterVersion};
 use crate::state::State;
 use crate::validate::Decided;
@@ -44,7 +43,7 @@ pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<
     };
     let mut labels = parse(&request.labels)?;
     let invalid = labels.extract_if(.., |label| !is_label(label)).collect();
-    check_room(known, version.version, &labels)?;
+    known.check_label_limit(version.version, &labels)?;
     let labelled = Labelled { version: version.version, invalid };
     Ok((labelled, change(known, version, labels, Vec::new())))
 }
@@ -62,22 +61,6 @@ pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> Dec
         parse(&request.labels)?.into_iter().partition(|label| version.labels.contains(label));
     let command = change(known, version, Vec::new(), removed.clone());
     Ok((Unlabelled { removed, invalid }, command))
-}
-
-/// Checks that adding `labels` keeps a parameter version within the limit on labels.
-pub(crate) fn check_room(known: &Parameter, version: u64, labels: &[String]) -> Result<(), ApiError> {
-    let own = known.version(version).map(|version| version.labels.as_slice()).unwrap_or_default();
-    let count = own.iter().filter(|label| !labels.contains(label)).count() + labels.len();
-    if count <= LABELS_PER_PARAMETER_VERSION {
-        return Ok(());
-    }
-    // The space between the two sentences of this error is missing on purpose, to match the message of AWS Systems
-    // Manager.
-    let text = format!(
-        "A parameter version can have maximum {LABELS_PER_PARAMETER_VERSION} labels.Move one or more labels to another \
-         version and try again."
-    );
-    Err(ApiError::new(Exception::ParameterVersionLabelLimitExceeded, text))
 }
 
 fn change(
