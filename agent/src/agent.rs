@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
+use berth_model::ecs::isolation::{SANDBOX, SHARED};
 use berth_model::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
-use berth_model::ecs::view::fargate::{SANDBOX, SHARED};
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::servicediscovery::view::connect::PROXY;
+use berth_model::servicediscovery::connect_network::PROXY;
 
 use crate::program::run;
 

@@ -18,7 +18,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::servicediscovery::view::table::{add_replaced, merge};
+use berth_model::servicediscovery::name_update::{add_replaced, merge};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;

@@ -12,6 +12,7 @@ pub mod environment_file;
 pub mod gateway;
 pub mod instance_health;
 pub mod interruption;
+pub mod isolation;
 pub mod lease;
 pub mod limits;
 pub mod placement;

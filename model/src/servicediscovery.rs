@@ -19,7 +19,9 @@ use crate::core::id::{Generation, ServiceKey};
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
+pub mod connect_network;
 pub mod limits;
+pub mod name_update;
 pub mod validate;
 pub mod view;
 

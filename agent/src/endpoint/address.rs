@@ -9,7 +9,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use berth_model::servicediscovery::view::connect::RANGE;
+use berth_model::servicediscovery::connect_network::RANGE;
 use berth_process::net::{self, Listen as _, TcpListen};
 
 use crate::program::run;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use berth_model::servicediscovery::view::connect::RANGE;
+use berth_model::servicediscovery::connect_network::RANGE;
 
 use super::address::{ADDRESS, NAMES_PORT};
 use crate::program::run;

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use axum::{Router, extract};
-use berth_model::servicediscovery::view::connect::PROXY;
+use berth_model::servicediscovery::connect_network::PROXY;
 use berth_process::clock::Clock;
 use berth_process::net::{self, Protocol};
 use berth_process::shutdown::Shutdown;

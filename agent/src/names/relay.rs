@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_model::ec2::network::Block;
-use berth_model::servicediscovery::view::connect::PROXY;
+use berth_model::servicediscovery::connect_network::PROXY;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::OnError;
 use berth_proto::agent::v1 as wire;

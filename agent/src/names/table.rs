@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use berth_model::servicediscovery::view::table::set_key;
+use berth_model::servicediscovery::name_update::set_key;
 use berth_proto::agent::v1 as wire;
 
 use super::aliases::Aliases;
@@ -238,7 +238,7 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::servicediscovery::view::table::merge;
+    use berth_model::servicediscovery::name_update::merge;
     use berth_process::entropy::Entropy;
 
     use super::*;

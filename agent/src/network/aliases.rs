@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_model::servicediscovery::view::alias;
+use berth_model::servicediscovery::name_update::merge_networks;
 use berth_proto::agent::v1 as wire;
 
 use super::virtual_ip::VirtualIps;
@@ -21,7 +21,7 @@ impl Network {
         }
         let state = self.state.lock();
         let before = self.virtual_ips(&state);
-        self.aliases.send_modify(|known| alias::merge(known, update));
+        self.aliases.send_modify(|known| merge_networks(known, update));
         if self.virtual_ips(&state) != before {
             self.wanted.notify_one();
         }

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use berth_model::ec2::network::Block;
-use berth_model::servicediscovery::view::connect;
+use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
 
 use self::isolation::{Isolation, ROUTED};
@@ -113,7 +113,7 @@ impl Filter {
             let made = given.filter_map(|reference| fleet.group_id(reference)).map(str::to_owned);
             // A task with no user-created security group is not filtered.
             let made = Some(made.collect::<BTreeSet<String>>());
-            let made = made.filter(|made| !made.iter().all(|id| connect::is_port_group(id)));
+            let made = made.filter(|made| !made.iter().all(|id| connect_network::is_port_group(id)));
             let vpc_id = interface(task).map_or("", |interface| &interface.vpc_id);
             Entry {
                 link: task.name.clone(),
@@ -226,7 +226,7 @@ fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
     writeln!(text, "\t\ttype filter hook input priority filter - 10; policy accept;")?;
     writeln!(text, "\t\tiifname != @apart accept")?;
     writeln!(text, "\t\tct state established,related accept")?;
-    writeln!(text, "\t\tip daddr {{ {ENDPOINT}, {} }} accept", connect::RANGE)?;
+    writeln!(text, "\t\tip daddr {{ {ENDPOINT}, {} }} accept", connect_network::RANGE)?;
     writeln!(text, "\t\tmeta l4proto {{ tcp, udp }} th dport 53 accept")?;
     writeln!(text, "\t\tdrop\n\t}}")?;
     // Block link-local addresses, where a cloud's metadata service hands out the host's identity and credentials.

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
+use berth_model::ecs::isolation::SHARED;
 use berth_model::ecs::task_definition::SECRET_FILES;
-use berth_model::ecs::view::fargate::SHARED;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1::RegistryCredentials;

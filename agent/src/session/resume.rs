@@ -1,6 +1,6 @@
 //! Retains DNS names and the task network from one session to the next, so that the controller need not resend them.
 
-use berth_model::task_network::view::merge_digests;
+use berth_model::task_network::update::merge_digests;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::controller_message::Message as Down;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_model::task_network::view::merge;
+use berth_model::task_network::update::merge;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::agent_message::Message as Up;
 use berth_proto::agent::v1::controller_message::Message as Down;

@@ -102,6 +102,13 @@ pub struct ContainerFacts {
     pub gpus: u32,
 }
 
+/// Returns the ARN of a FireLens log router's configuration file, if the file is in S3.
+pub fn router_file(container: &pb::ContainerDefinition) -> Option<&str> {
+    let options = &container.firelens_configuration.as_ref()?.options;
+    options.get("config-file-type").filter(|kind| *kind == "s3")?;
+    Some(options.get("config-file-value").map_or("", String::as_str))
+}
+
 // === impl TaskDefinitionStatus ===
 
 impl TaskDefinitionStatus {

@@ -1,7 +1,5 @@
 //! Looks up S3 objects for the other services that read them.
 
-use berth_proto::ecs::v1 as ecs;
-
 use super::{Bucket, Object, Tables};
 use crate::state::Installation;
 
@@ -33,11 +31,4 @@ pub fn locate<'a>(arn: &'a str, deployment: &'a Installation) -> Option<Located<
     let (bucket_name, key) = arn.splitn(6, ':').nth(5)?.split_once('/')?;
     let bucket = deployment.s3.bucket(bucket_name).ok()?;
     Some(Located { bucket_name, key, bucket, object: bucket.object(key).ok()? })
-}
-
-/// Returns the ARN of a FireLens log router's configuration file, if the file is in S3.
-pub fn router_file(container: &ecs::ContainerDefinition) -> Option<&str> {
-    let options = &container.firelens_configuration.as_ref()?.options;
-    options.get("config-file-type").filter(|kind| *kind == "s3")?;
-    Some(options.get("config-file-value").map_or("", String::as_str))
 }

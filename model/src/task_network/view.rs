@@ -21,13 +21,10 @@ use crate::ecs::container_instance::InstanceStatus;
 use crate::state::{Installation, State};
 
 mod groups;
-pub mod merge;
 mod resume;
 #[cfg(test)]
 mod tests;
 mod vpcs;
-
-pub use merge::{merge, merge_digests};
 
 /// An incrementally maintained view of the task network of all regions, from which agents' network updates are
 /// computed.

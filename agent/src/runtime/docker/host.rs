@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use berth_model::ecs::view::fargate::SANDBOX;
+use berth_model::ecs::isolation::SANDBOX;
 use bollard::Docker as Client;
 use bollard::models::SystemInfo;
 

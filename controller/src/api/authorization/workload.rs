@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use berth_model::access::role_name;
 use berth_model::core::id::Region;
+use berth_model::ecs::task_definition::router_file;
 use berth_model::ecs::validate::task_definition::size;
 use berth_model::ecs::view::name;
 use berth_model::iam::access_key::Role;
@@ -58,7 +59,7 @@ impl<'a> Workload<'a> {
             let files = container.docker_options.iter().flat_map(|options| &options.files);
             let ids = files.flat_map(|file| &file.secret_ids).map(String::as_str);
             let environment = container.environment_files.iter().map(|file| Source::of_file(file.value()));
-            let router = s3::view::router_file(container).map(Source::of_file);
+            let router = router_file(container).map(Source::of_file);
             values.chain(registry.chain(ids).map(Source::of_credentials)).chain(environment).chain(router)
         });
         let changes = self.overrides.into_iter().flat_map(|overrides| &overrides.container_overrides);

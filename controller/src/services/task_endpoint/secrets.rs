@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use berth_model::ecs::environment_file;
 use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::task_definition::{TaskDefinition, router_file};
 use berth_model::s3;
 use berth_model::secretsmanager::validate::reference::{self, Source, Value};
 use berth_model::state::{RegionView, View};
@@ -85,7 +85,7 @@ impl Shared {
         for file in files(container, overrides) {
             texts.push(self.file(file.value(), ENVIRONMENT_FILES, places).await?);
         }
-        let log_router_configuration = match s3::view::router_file(container) {
+        let log_router_configuration = match router_file(container) {
             Some(arn) => Some(self.file(arn, ROUTER_FILE, places).await?),
             None => None,
         };

@@ -18,9 +18,10 @@ use crate::ecs::attribute::{AVAILABILITY_ZONE, Attributes, CPU_ARCHITECTURE};
 use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::instance_health::Health;
+use crate::ecs::isolation;
 use crate::ecs::lease;
 use crate::ecs::resource::{Capacity, Requirements};
-use crate::ecs::view::{capacity_provider, fargate};
+use crate::ecs::view::capacity_provider;
 
 /// How long a newly joined host is assumed to be healthy, because its proxy may still be starting.
 const WARM_UP: Duration = Duration::from_secs(60);
@@ -309,8 +310,8 @@ fn assumed(shape: &Shape, kinds: &[Kind<'_>]) -> (Capacity, Attributes) {
     };
     let required = kinds.iter().flat_map(|kind| &kind.facts.required_attributes).map(String::as_str);
     let capabilities = required.chain([
-        fargate::SHARED,
-        fargate::SANDBOX,
+        isolation::SHARED,
+        isolation::SANDBOX,
         lease::CAPABILITY,
         crate::ec2::network::VPC_CAPABILITY,
     ]);

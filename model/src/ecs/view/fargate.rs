@@ -22,11 +22,6 @@ pub const LATEST: &str = "LATEST";
 pub const NEWEST_VERSION: &str = "1.4.0";
 /// The platform family of Fargate tasks and services. Source: ECS API, `Task.platformFamily`.
 pub const FAMILY: &str = "Linux";
-/// The attribute that marks an agent as able to isolate tasks from their host and from each other. Early agent versions
-/// cannot do this.
-pub const SHARED: &str = "berth.isolation.shared";
-/// The attribute of an agent that can also isolate tasks from the host's kernel, in a gVisor sandbox.
-pub const SANDBOX: &str = "berth.isolation.sandbox";
 /// The placement constraint of every Fargate task: the instance must support isolation. An operator can exclude an
 /// instance with the attribute `berth.fargate=false`.
 const CONSTRAINT: &str = "attribute:berth.isolation.shared exists and not(attribute:berth.fargate == false)";
@@ -142,6 +137,7 @@ mod tests {
     use super::*;
     use crate::ecs::attribute::expression::{Expression, Instance};
     use crate::ecs::container_instance::ContainerInstance;
+    use crate::ecs::isolation::SHARED;
     use crate::fixture;
 
     struct Host(ContainerInstance);

@@ -28,15 +28,6 @@ pub fn holder(key: &ServiceKey) -> String {
     format!("{}._vip", key.name)
 }
 
-/// Applies an update from a controller to an agent's list of alias networks.
-pub fn merge(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names) {
-    known.retain(|old| {
-        let is_replaced = update.is_whole || update.networks.iter().any(|new| new.group_id == old.group_id);
-        !is_replaced && !update.gone_networks.contains(&old.group_id)
-    });
-    known.extend(update.networks.iter().cloned());
-}
-
 /// Returns the alias network of every security group in which a service has aliases, by group id.
 pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     let mut networks: BTreeMap<String, wire::AliasNetwork> = BTreeMap::new();

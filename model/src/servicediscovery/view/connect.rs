@@ -13,23 +13,15 @@ use berth_proto::traffic::v1 as wire;
 use super::egress::Outward;
 use crate::core::arn::fnv128;
 use crate::core::id::{DeploymentId, ServiceKey};
-use crate::ec2::network::Block;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::elbv2::view::table::Reach;
 use crate::elbv2::view::target::{Place, reach};
+use crate::servicediscovery::connect_network::{PORT_GROUP, RANGE};
 use crate::servicediscovery::{Name, Tables};
 use crate::state::State;
-
-/// The range of Service Connect virtual IPs. It is link-local, like the address of the task endpoint, and otherwise
-/// unused.
-pub const RANGE: Block = Block::around(Ipv4Addr::new(169, 254, 176, 0), 20);
-
-/// The address at which tasks reach their host's proxy, for listeners that are not bound to a specific address. It is
-/// the first address of `RANGE`, so it is never assigned to a Service Connect port.
-pub const PROXY: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 0);
 
 /// The port on which a proxy accepts mTLS tunnels from other proxies to the tasks on its host.
 pub(crate) const PASSAGE_PORT: u16 = 7_413;
@@ -45,8 +37,6 @@ const NEVER_S: u32 = 365 * 24 * 3_600;
 /// `ServiceConnectTestTrafficRules`.
 pub const TEST_HEADER: &str = "x-amzn-ecs-blue-green-test";
 
-/// The id prefix of the implicit security groups that let proxies reach a task's port.
-const PORT_GROUP: &str = "sg-connect";
 /// The id prefix of the implicit security groups for UDP ports.
 pub(crate) const UDP_PORT_GROUP: &str = "sg-connectudp";
 
@@ -379,11 +369,6 @@ pub fn proxy_groups(view: &State, task: &Task) -> BTreeSet<String> {
         }
     }
     groups
-}
-
-/// Whether `id` is one of the implicit security groups that admit proxies to a port.
-pub fn is_port_group(id: &str) -> bool {
-    id.starts_with(PORT_GROUP)
 }
 
 /// Returns the container ports of a task that are exposed through Service Connect.

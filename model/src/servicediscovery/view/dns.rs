@@ -11,6 +11,7 @@ use berth_proto::agent::v1 as wire;
 use super::instances::{self, ALIAS, Found, Source};
 use super::{alias, connect};
 use crate::elbv2::LoadBalancer;
+use crate::servicediscovery::connect_network;
 use crate::servicediscovery::{Name, Namespace};
 use crate::state::State;
 
@@ -130,7 +131,7 @@ fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
             let instance = wire::NamedInstance { address: own.to_string(), ..wire::NamedInstance::default() };
             Some(wire::Name { instances: vec![instance], ..told })
         }
-        None => Some(wire::Name { endpoint: connect::PROXY.to_string(), ..told }),
+        None => Some(wire::Name { endpoint: connect_network::PROXY.to_string(), ..told }),
     }
 }
 

@@ -11,11 +11,12 @@ use berth_proto::agent::v1 as wire;
 
 use self::access::Access;
 use self::marks::{Inputs, Marks};
-use super::table::{Entry, Kind, Table, record_key};
+use super::table::{Entry, Kind, Table};
 use super::{alias, connect, dns, instances};
 use crate::core::id::ServiceKey;
 use crate::route53;
 use crate::servicediscovery::Name;
+use crate::servicediscovery::name_update::record_key;
 use crate::state::State;
 
 mod access;

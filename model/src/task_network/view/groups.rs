@@ -15,6 +15,7 @@ use crate::core::id::{InstanceId, TaskId};
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup, render};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::elbv2::LoadBalancer;
+use crate::servicediscovery::connect_network;
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
@@ -190,7 +191,7 @@ impl Groups {
             self.count(&before, false);
         }
         if let Some(part) = part {
-            for id in part.groups.iter().filter(|id| connect::is_port_group(id)) {
+            for id in part.groups.iter().filter(|id| connect_network::is_port_group(id)) {
                 if !self.groups.contains_key(id) {
                     self.groups.insert(id.clone(), Arc::new(port_group(id)));
                     self.groups.insert(PROXIES.to_owned(), Arc::new(nameless(PROXIES)));

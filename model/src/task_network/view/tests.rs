@@ -15,6 +15,7 @@ use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::ec2::vpc::{Association, Resource, Subnet};
 use crate::elbv2::LoadBalancer;
 use crate::fixture::{self, Dice, Machine};
+use crate::task_network::update::{merge, merge_digests};
 
 const INSTANCES: u64 = 4;
 const GROUPS: u64 = 3;

@@ -9,7 +9,8 @@ use crate::ec2::network::{Addressing, Membership, Place, VPC_CAPABILITY};
 use crate::ec2::vpc::{Association, Kind, Resource};
 use crate::ecs::command::StartTasks;
 use crate::fixture::{self, Machine};
-use crate::task_network::view::{Fleet, News, merge};
+use crate::task_network::update::merge;
+use crate::task_network::view::{Fleet, News};
 
 /// Returns a state machine with two hosts in 192.168.0.0/24, a host with an old agent, and several VPCs with one subnet
 /// each.

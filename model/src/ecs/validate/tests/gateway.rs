@@ -11,8 +11,8 @@ use crate::ecs::command::AdvanceService;
 use crate::ecs::gateway::Route;
 use crate::ecs::validate::{gateway, service, service_deployment};
 use crate::elbv2::{self, LoadBalancer};
+use crate::servicediscovery::connect_network;
 use crate::servicediscovery::validate::describe::describe;
-use crate::servicediscovery::view::connect;
 use crate::servicediscovery::view::dns::Names;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
@@ -122,7 +122,7 @@ fn gateway_resources_are_created_and_deleted_with_the_service() {
     assert!(found.url.ends_with(".ecs.us-east-1.berth.example"), "{}", found.url);
     assert!(route(&world, &other).host.starts_with("other-one-"));
     let told = Names::of(&world.state).with_balancers(&world.state, "berth.example").whole().balancers;
-    let at_proxy = |name: &&Name| name.endpoint == connect::PROXY.to_string();
+    let at_proxy = |name: &&Name| name.endpoint == connect_network::PROXY.to_string();
     assert_eq!(told.iter().filter(at_proxy).count(), 3, "tasks find both, and the load balancer: {told:?}");
     assert!(told.iter().any(|name| name.name == found.host));
     let asked = DescribeNamesRequest { names: vec![found.host.clone()], ..Default::default() };

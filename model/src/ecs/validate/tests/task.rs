@@ -7,9 +7,10 @@ use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, TaskId};
 use crate::core::time::Timestamp;
 use crate::ecs::command::StartTasks;
+use crate::ecs::isolation;
 use crate::ecs::task::Task;
 use crate::ecs::validate::task::{self, Start};
-use crate::ecs::view::{fargate, task_count};
+use crate::ecs::view::task_count;
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 
@@ -364,7 +365,7 @@ fn a_cluster_without_hosts_borrows_shared_hosts_for_fargate_tasks() {
     world.cluster("pool");
     let host = world.instance("pool");
     let needed = &world.state.task_definition(&key).expect("registered").facts.required_attributes;
-    let offered = needed.iter().map(String::as_str).chain([fargate::SHARED]).map(|name| (name, None));
+    let offered = needed.iter().map(String::as_str).chain([isolation::SHARED]).map(|name| (name, None));
     world.apply(Command::PutAttributes(vec![(host, offered.collect())]));
     let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
     let small = json!({"cluster": "empty", "taskDefinition": "small", "networkConfiguration": network});

@@ -17,9 +17,10 @@ use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::ec2::view::network;
 use crate::ec2::vpc::Subnet;
 use crate::ecs::task::Task;
+use crate::servicediscovery::name_update::{SET_PREFIX, set_key};
 use crate::servicediscovery::view::connect::{self, Endpoint};
 use crate::servicediscovery::view::egress::{Wanted, restricting};
-use crate::servicediscovery::view::table::{Entry, Kind, SET_PREFIX, Table, set_key};
+use crate::servicediscovery::view::table::{Entry, Kind, Table};
 use crate::state::State;
 
 /// The id of the address set of all tasks with restricted egress.

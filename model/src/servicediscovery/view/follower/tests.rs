@@ -8,7 +8,8 @@ use self::world::World;
 use super::*;
 use crate::ec2::network::Block;
 use crate::fixture::Dice;
-use crate::servicediscovery::view::table::{Update, add_replaced, merge, set_key};
+use crate::servicediscovery::name_update::{add_replaced, merge, set_key};
+use crate::servicediscovery::view::table::Update;
 use crate::state::Installation;
 
 mod world;

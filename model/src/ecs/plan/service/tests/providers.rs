@@ -11,6 +11,7 @@ use crate::core::id::{DeploymentId, Ids, InstanceId};
 use crate::core::wire::Wire;
 use crate::ecs::capacity_provider::{ATTRIBUTE, CapacityProvider};
 use crate::ecs::command::{ChangeTaskSets, RollBackService, TaskSetChange};
+use crate::ecs::isolation;
 use crate::ecs::plan::rebalance;
 use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::service::shifting::{Shifting, Steps};
@@ -80,7 +81,7 @@ impl World {
     /// Adds a host with room for `tasks` tasks. An empty `provider` means no capacity provider.
     fn host(&mut self, number: u128, provider: &str, tasks: u32) {
         let mut host = instance(number, "zone", tasks * 100, tasks * 100);
-        host.attributes.put(fargate::SHARED, None);
+        host.attributes.put(isolation::SHARED, None);
         if !provider.is_empty() {
             host.attributes.put(ATTRIBUTE, Some(provider));
         }

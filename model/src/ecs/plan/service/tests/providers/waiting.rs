@@ -10,6 +10,7 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::ecs::capacity_provider::{ATTRIBUTE, WAIT, constraint};
 use crate::ecs::cluster::Cluster;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::isolation;
 use crate::ecs::lease;
 use crate::ecs::plan::queue;
 use crate::ecs::service::rollout::Stage;
@@ -284,7 +285,7 @@ fn fargate_tasks_wait_for_one_backing_group_even_in_another_cluster() {
     assert_eq!(world.demand_on("a", "shared"), 2);
     assert!(world.has_event("is waiting for capacity from the Auto Scaling group a."));
     let mut host = ContainerInstance { cluster: shared, ..instance(1, "zone", 100, 100) };
-    host.attributes.put(fargate::SHARED, None);
+    host.attributes.put(isolation::SHARED, None);
     world.machine.register(host);
     world.pass();
     assert_eq!((world.running_in(["FARGATE_SPOT"]), world.queued()), ([1], 1));
