@@ -1,4 +1,4 @@
-//! Measures a JSON, CBOR or YAML document before it is built in memory, where it can be hundreds of times larger.
+//! Measures a JSON or CBOR document before it is built in memory, where it can be hundreds of times larger.
 
 use std::fmt;
 
@@ -8,10 +8,7 @@ use serde::de::{
 };
 use serde_json::Value;
 
-use crate::limits::{REQUEST_BYTES, REQUEST_STRUCTURES, REQUEST_VALUES};
-
-/// The maximum number of opening brackets in a YAML document. The scanner's time is quadratic in their nesting depth.
-const YAML_BRACKETS: usize = 500;
+use crate::limits::{REQUEST_STRUCTURES, REQUEST_VALUES};
 
 /// The running size of a document. Deserialising into this type only counts, and fails when a limit is exceeded. The
 /// parsers limit the depth.
@@ -19,8 +16,6 @@ const YAML_BRACKETS: usize = 500;
 pub(crate) struct Size {
     structures: usize,
     values: usize,
-    /// The total length of all strings. It can exceed the size of the request only through YAML aliases.
-    bytes: usize,
 }
 
 /// The error for a document that exceeds a size limit.
@@ -35,15 +30,6 @@ pub(crate) fn json(bytes: &[u8]) -> Result<Value, serde_json::Error> {
         serde_json::from_slice::<Size>(bytes)?;
     }
     serde_json::from_slice(bytes)
-}
-
-/// Parses YAML within the limits, with its aliases expanded.
-pub fn yaml(text: &str) -> Result<Value, serde_yaml_ng::Error> {
-    if text.matches(['[', '{']).count() > YAML_BRACKETS {
-        return Err(Error::custom(TooLarge(YAML_BRACKETS, "opening brackets in YAML")));
-    }
-    serde_yaml_ng::from_str::<Size>(text)?;
-    serde_yaml_ng::from_str(text)
 }
 
 // === impl Size ===
@@ -92,15 +78,10 @@ impl<'de> Visitor<'de> for &mut Size {
     type Value = ();
 
     scalars!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64));
-    scalars!(visit_i128(i128), visit_u128(u128), visit_none(), visit_unit());
+    scalars!(visit_i128(i128), visit_u128(u128), visit_str(&str), visit_none(), visit_unit());
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a value that JSON can represent")
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.bytes += text.len();
-        within(self.bytes, REQUEST_BYTES, "bytes").map_err(E::custom)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
@@ -116,7 +97,7 @@ impl<'de> Visitor<'de> for &mut Size {
         Ok(())
     }
 
-    /// Measures a tagged CBOR or YAML value.
+    /// Measures a tagged CBOR value.
     fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<(), A::Error> {
         tagged.variant::<IgnoredAny>()?.1.newtype_variant_seed(self)
     }
@@ -133,17 +114,5 @@ mod tests {
         assert!(list("{}", REQUEST_STRUCTURES + 1).unwrap_err().to_string().contains("50000 structures"));
         assert!(list("0", REQUEST_VALUES + 1).unwrap_err().to_string().contains("500000 values"));
         assert!(json(&vec![b'['; 200_000]).unwrap_err().to_string().contains("recursion limit"));
-    }
-
-    #[test]
-    fn yaml_is_measured_with_its_aliases_expanded() {
-        assert_eq!(yaml("a: &a [1, ~]\nb: *a").unwrap(), serde_json::json!({"a": [1, null], "b": [1, null]}));
-        let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(10_000), "*a,".repeat(1_000));
-        for (text, cause) in
-            [(aliases, "bytes"), ("[".repeat(60_000), "brackets"), ("- ".repeat(5_000), "recursion")]
-        {
-            let error = yaml(&text).unwrap_err().to_string();
-            assert!(error.contains(cause), "{error}");
-        }
     }
 }

@@ -12,7 +12,7 @@ mod compute;
 mod conduit;
 pub mod config;
 mod console;
-pub mod document;
+mod document;
 pub mod error;
 pub mod feed;
 mod job;

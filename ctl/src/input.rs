@@ -1,16 +1,15 @@
 //! Reads the user's input documents: AWS-style JSON or YAML, from a file or standard input.
 
 use std::io::Read as _;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use libyaml_safer::EventData;
+use berth_yaml::core_schema::{self, Keys};
 use serde_json::Value;
 
 use crate::failure::{Failure, OrUsage as _};
 use crate::json::{self, Described};
 
-/// The recursion limit of serde_yaml_ng.
-const YAML_DEPTH: usize = 128;
+/// The maximum size of what YAML aliases add to a document. It is far more than any request can hold.
+const ALIAS_BYTES: usize = 64 << 20;
 
 /// The maximum size of an input file. API documents are far smaller, so a larger file is probably the wrong one.
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -97,34 +96,10 @@ pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
             format!("not valid JSON: {error}{remedy}")
         });
     }
-    check_depth(text)?;
-    let broken = |error: serde_yaml_ng::Error| format!("not valid YAML: {error}");
-    let mut document: serde_yaml_ng::Value = serde_yaml_ng::from_str(text).map_err(broken)?;
-    document.apply_merge().map_err(broken)?;
-    serde_yaml_ng::from_value(document).map_err(broken)
-}
-
-/// Rejects deeply nested YAML early. serde_yaml_ng scans a whole document before it checks the depth, which takes
-/// quadratic time in nested brackets.
-fn check_depth(text: &str) -> Result<(), String> {
-    // libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
-    let text = format!("{}\n", text.trim_start_matches('\u{feff}'));
-    let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
-    parser.set_input(text.as_bytes());
-    // Syntax errors are reported by serde_yaml_ng, which runs next and stops at the same error.
-    while let Ok(Ok(event)) = catch_unwind(AssertUnwindSafe(|| parser.parse())) {
-        match event.data {
-            EventData::StreamEnd => break,
-            EventData::SequenceStart { .. } | EventData::MappingStart { .. } => depth += 1,
-            EventData::SequenceEnd | EventData::MappingEnd => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if depth > YAML_DEPTH {
-            let line = event.start_mark.line + 1;
-            return Err(format!("line {line}: values are nested more than {YAML_DEPTH} levels deep"));
-        }
-    }
-    Ok(())
+    let mut alias_budget = ALIAS_BYTES;
+    berth_yaml::parse_single(text, &mut alias_budget)
+        .and_then(|document| core_schema::to_json(&document, Keys::Merged))
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

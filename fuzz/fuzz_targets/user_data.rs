@@ -4,6 +4,8 @@
 use berth_model::fuzz::user_data;
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|input: &[u8]| {
+// Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the reader catches. An uncaught panic
+// still aborts.
+fuzz_target!(init: drop(std::panic::take_hook()), |input: &[u8]| {
     user_data(input);
 });

@@ -8,16 +8,20 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{Named, named};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 11] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 12] = [
     ("proto", &[]),
-    ("model", &["berth-proto"]),
+    ("model", &["berth-proto", "berth-yaml"]),
     ("process", &[]),
     ("driver", &["berth-process"]),
-    ("stack", &[]),
-    ("controller", &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-stack"]),
+    ("yaml", &[]),
+    ("stack", &["berth-yaml"]),
+    (
+        "controller",
+        &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-stack", "berth-yaml"],
+    ),
     ("agent", &["berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
-    ("ctl", &["berth-driver", "berth-process", "berth-proto"]),
+    ("ctl", &["berth-driver", "berth-process", "berth-proto", "berth-yaml"]),
     (
         "tests",
         &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-controller", "berth-agent"],
@@ -97,6 +101,8 @@ const WALLS: &[Wall] = &[
     },
     Wall { part: "controller/src/services/*/reconcile", never: NOT_IN_RECONCILERS, except: &[] },
     Wall { part: "controller/src/store", never: &["crate::api", "crate::services"], except: &[] },
+    // YAML input must go through `berth_yaml`, which limits its depth and the expansion of its aliases.
+    Wall { part: "ctl/src", never: &["serde_yaml_ng"], except: &["ctl/src/output"] },
     Wall { part: "agent/src", never: &["bollard"], except: &["agent/src/runtime/docker"] },
     Wall { part: "ctl/src", never: &["berth_model", "berth_controller", "berth_agent"], except: &[] },
 ];

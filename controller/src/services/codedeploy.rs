@@ -6,6 +6,7 @@ use berth_model::codedeploy::validate::{self, deployment, describe};
 use berth_model::core::error::{ApiError, Exception};
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::rpc::server::{Authorize, Decoded};
+use berth_yaml::core_schema::{self, Keys};
 use bytes::Bytes;
 use pb::deployment_groups_server::DeploymentGroups;
 use pb::deployments_server::Deployments;
@@ -14,7 +15,7 @@ use tonic::Request;
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
 use crate::document;
-use crate::limits::APP_SPEC_BYTES;
+use crate::limits::{APP_SPEC_BYTES, REQUEST_BYTES};
 
 mod config;
 pub(super) mod definition;
@@ -310,7 +311,10 @@ fn as_json(text: &mut String) -> Result<(), ApiError> {
         ApiError::new(Exception::InvalidRevision, format!("The AppSpec file is not valid: {cause}."))
     };
     if text.len() <= APP_SPEC_BYTES && document::json(text.as_bytes()).is_err() {
-        let document = document::yaml(text).map_err(|error| invalid(error.to_string()))?;
+        let mut alias_budget = REQUEST_BYTES;
+        let document = berth_yaml::parse_single(text, &mut alias_budget)
+            .and_then(|document| core_schema::to_json(&document, Keys::Literal))
+            .map_err(|error| invalid(error.to_string()))?;
         if document.is_object() {
             *text = document.to_string();
         }

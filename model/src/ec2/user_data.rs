@@ -10,10 +10,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
-use serde_yaml_ng::Value as Yaml;
 
 use super::limits::EXPANDED_USER_DATA_BYTES;
 
+mod cloud_config;
 mod multipart;
 mod shell;
 
@@ -159,39 +159,16 @@ impl Reader {
     }
 
     fn cloud_config(&mut self, text: &str) -> Result<(), Error> {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Config {
-            write_files: Option<Vec<File>>,
-            bootcmd: Option<Vec<Yaml>>,
-            runcmd: Option<Vec<Yaml>>,
-        }
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct File {
-            encoding: Option<String>,
-            content: Option<String>,
-        }
         if !text.contains("ECS_") && !text.contains("encoding") {
             return Ok(());
         }
-        // Count the worst-case YAML expansion against the byte budget: each alias may copy the whole document, and
-        // nested aliases multiply.
-        let anchors = u32::try_from(marks(text, '&')).unwrap_or(u32::MAX);
-        let copies = (marks(text, '*') + 1).saturating_pow(anchors.min(64));
-        self.spend((copies - 1).saturating_mul(text.len()))?;
-        let malformed = Error::Format("cloud-config YAML");
-        let config: Option<Config> = serde_yaml_ng::from_str(text).map_err(|_| malformed)?;
-        let config = config.unwrap_or_default();
-        for file in config.write_files.into_iter().flatten() {
-            let (encoding, content) = (file.encoding.unwrap_or_default(), file.content.unwrap_or_default());
-            let is_encoded = ["b64", "base64", "gz"].iter().any(|name| encoding.contains(name));
-            let bytes = if is_encoded { decode(&content).ok_or(malformed)? } else { content.into_bytes() };
+        let config = cloud_config::parse(text, &mut self.budget)?;
+        for bytes in config.files {
             let bytes = self.gunzip(&bytes)?.unwrap_or(bytes);
             self.text(&String::from_utf8_lossy(&bytes), 0)?;
         }
-        for commands in [config.bootcmd, config.runcmd].into_iter().flatten() {
-            self.script(&commands.iter().map(command_line).collect::<Vec<_>>().join("\n"), 0)?;
+        for script in &config.scripts {
+            self.script(script, 0)?;
         }
         Ok(())
     }
@@ -227,27 +204,6 @@ impl Reader {
         }
         if is_mentioned && depth < DEPTH { self.script(text, depth + 1) } else { Ok(()) }
     }
-}
-
-/// Returns an upper bound on the number of YAML anchors (`&name`) or aliases (`*name`) in a text.
-fn marks(text: &str, mark: char) -> usize {
-    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
-    let is_mark = |three: &&[u8]| {
-        let starts_word = !three[0].is_ascii_graphic() || b"[{,:?".contains(&three[0]);
-        starts_word && char::from(three[1]) == mark && is_name(&three[2])
-    };
-    text.as_bytes().windows(3).filter(is_mark).count()
-}
-
-/// Converts a cloud-config `runcmd` entry, which is a script line or a list of arguments, to a shell command line.
-fn command_line(command: &Yaml) -> String {
-    let quoted = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
-    if let Some(words) = command.as_sequence() {
-        return words.iter().filter_map(Yaml::as_str).map(quoted).collect::<Vec<_>>().join(" ");
-    }
-    // An unquoted line with a colon parses as a YAML mapping, which cloud-init rejects. Search its text anyway.
-    let key = command.as_mapping().and_then(|mapping| mapping.keys().next());
-    key.unwrap_or(command).as_str().unwrap_or_default().to_owned()
 }
 
 /// Strips the surrounding quotes from a value in an environment file.

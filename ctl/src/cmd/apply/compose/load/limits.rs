@@ -25,6 +25,10 @@ pub(super) struct Budget {
 // === impl Budget ===
 
 impl Budget {
+    pub(super) fn remaining(&self) -> usize {
+        TOTAL_COST.saturating_sub(self.spent)
+    }
+
     pub(super) fn spend(&mut self, cost: usize) -> Result<(), String> {
         self.spent = self.spent.saturating_add(cost);
         if self.spent > TOTAL_COST {

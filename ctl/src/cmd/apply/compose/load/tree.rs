@@ -40,14 +40,6 @@ pub(super) fn cost(value: &Value) -> usize {
     VALUE_COST + text(value).len() + children.sum::<usize>()
 }
 
-pub(super) fn depth(value: &Value) -> usize {
-    items(value)
-        .chain(entries(value).map(|(_, value)| value))
-        .map(|child| depth(child) + 1)
-        .max()
-        .unwrap_or(0)
-}
-
 /// Returns the dotted path of `key` under `path`, for messages.
 pub(super) fn child(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }

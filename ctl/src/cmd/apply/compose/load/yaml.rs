@@ -1,15 +1,11 @@
-//! Builds values from libyaml's events: anchors, merge keys, `!reset` and `!override`, and Compose's scalar types.
-//!
-//! A serde parser would not do: it hides whether `0440` was quoted, and Compose reads the unquoted form as octal.
+//! Converts YAML to values by Compose's rules: merge keys, `!reset` and `!override`, and its scalar types.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::BTreeSet;
 
-use libyaml_safer::{EventData as Event, Parser, ScalarStyle};
+use berth_yaml::{Content, Node, core_schema};
 use serde_json::{Map, Number, Value};
 
 use super::limits::{Budget, DEPTH, KEY_BYTES, VALUE_COST};
-use super::tree;
 
 /// A YAML document, or a part of one.
 #[derive(Clone, Default)]
@@ -31,13 +27,7 @@ pub(super) enum Scalars {
 }
 
 struct Builder<'a> {
-    text: &'a str,
-    parser: Parser<&'a [u8]>,
-    anchors: BTreeMap<String, Document>,
     budget: &'a mut Budget,
-    line: u64,
-    /// The length of the input, if a final line break had to be appended to it.
-    padded_end: Option<u64>,
     scalars: Scalars,
 }
 
@@ -47,129 +37,85 @@ pub(super) fn parse(text: &str, budget: &mut Budget) -> Result<Vec<Document>, St
 }
 
 pub(super) fn parse_with(text: &str, scalars: Scalars, budget: &mut Budget) -> Result<Vec<Document>, String> {
-    let mut text = text.trim_start_matches('\u{feff}').to_owned();
-    // Append a line break if needed: libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
-    let has_open_line = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    let padded_end = has_open_line.then_some(text.len() as u64);
-    let mut parser = Parser::new();
-    parser.set_input(text.as_bytes());
-    let mut builder =
-        Builder { text: &text, parser, anchors: BTreeMap::new(), budget, line: 0, padded_end, scalars };
+    let nodes = berth_yaml::parse(text, &mut budget.remaining()).map_err(|error| error.to_string())?;
+    let mut builder = Builder { budget, scalars };
     let mut documents = Vec::new();
-    loop {
-        match builder.event()? {
-            Event::StreamEnd => return Ok(documents),
-            Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => {}
-            event => documents.extend(Some(builder.value(event, 0)?).filter(|one| !one.value.is_null())),
-        }
+    for node in &nodes {
+        builder.budget.spend(node.size())?;
+        documents.extend(Some(builder.value(node, 0)?).filter(|one| !one.value.is_null()));
     }
+    Ok(documents)
 }
 
 // === impl Builder ===
 
 impl Builder<'_> {
-    fn event(&mut self) -> Result<Event, String> {
-        self.budget.spend(VALUE_COST)?;
-        // libyaml-safer 0.3 panics on `[!tag, …]`. The parser is not used after an error.
-        let mut event = catch_unwind(AssertUnwindSafe(|| self.parser.parse()))
-            .map_err(|_| self.error("not valid YAML: a tag needs a value, as in `!reset null`"))?
-            .map_err(|error| syntax_error(&error, self.text))?;
-        if let Event::Scalar { value, style: ScalarStyle::Literal | ScalarStyle::Folded, .. } =
-            &mut event.data
-            && self.padded_end == Some(event.end_mark.index)
-            && value.ends_with('\n')
-        {
-            value.pop();
-        }
-        self.line = event.start_mark.line + 1;
-        Ok(event.data)
-    }
-
-    fn error(&self, message: &str) -> String {
-        format!("line {}: {message}", self.line)
-    }
-
-    fn check_depth(&self, depth: usize) -> Result<(), String> {
+    fn value(&mut self, node: &Node, depth: usize) -> Result<Document, String> {
         if depth > DEPTH {
-            return Err(self.error(&format!("values are nested more than {DEPTH} levels deep")));
+            return Err(error_at(node, &format!("values are nested more than {DEPTH} levels deep")));
         }
-        Ok(())
-    }
-
-    fn value(&mut self, event: Event, depth: usize) -> Result<Document, String> {
-        self.check_depth(depth)?;
-        let (anchor, tag, mut part) = match event {
-            Event::Alias { anchor } => return self.alias(&anchor, depth),
-            Event::Scalar { value, .. } if value.contains(char::REPLACEMENT_CHARACTER) => {
-                return Err(self.error("the text is not valid UTF-8; save the file as UTF-8"));
+        if self.scalars == Scalars::Text && node.tag().is_some_and(|tag| tag.starts_with('!')) {
+            return Err(error_at(
+                node,
+                "tags are not supported: write a function as a map, such as {Ref: Name}",
+            ));
+        }
+        let mut part = match node.content() {
+            Content::Scalar { text, is_plain } => {
+                Document { value: self.scalar(node, text, *is_plain)?, ..Document::default() }
             }
-            Event::Scalar { anchor, tag, value, style, .. } => {
-                let is_typed = match tag.as_deref().map(|tag| tag.trim_start_matches("tag:yaml.org,2002:")) {
-                    None => style == ScalarStyle::Plain,
-                    Some("int" | "float" | "bool" | "null") => true,
-                    Some("binary") => return Err(self.error("!!binary is not supported")),
-                    Some(_) => false,
-                };
-                let is_null = matches!(value.as_str(), "" | "~" | "null" | "Null" | "NULL");
-                let is_typed = is_typed && (self.scalars == Scalars::Typed || is_null);
-                let value = if is_typed { scalar(value) } else { value.into() };
-                (anchor, tag, Document { value, ..Document::default() })
-            }
-            Event::SequenceStart { anchor, tag, .. } => (anchor, tag, self.sequence(depth + 1)?),
-            Event::MappingStart { anchor, tag, .. } => (anchor, tag, self.mapping(depth + 1)?),
-            _ => return Err(self.error("expected a value")),
+            Content::Sequence(items) => self.sequence(items, depth + 1)?,
+            Content::Mapping(entries) => self.mapping(entries, depth + 1)?,
         };
-        if self.scalars == Scalars::Text && tag.as_deref().is_some_and(|tag| tag.starts_with('!')) {
-            return Err(self.error("tags are not supported: write a function as a map, such as {Ref: Name}"));
-        }
-        if let Some(tag @ ("!reset" | "!override")) = tag.as_deref() {
+        if let Some(tag @ ("!reset" | "!override")) = node.tag() {
             part.resets = vec![Vec::new()];
             part.is_removed = tag == "!reset";
-        }
-        if let Some(anchor) = anchor {
-            self.budget.spend(cost(&part))?;
-            self.anchors.insert(anchor, part.clone());
         }
         Ok(part)
     }
 
-    fn alias(&mut self, anchor: &str, depth: usize) -> Result<Document, String> {
-        let part =
-            self.anchors.get(anchor).ok_or_else(|| self.error(&format!("unknown anchor `{anchor}`")))?;
-        self.budget.spend(cost(part))?;
-        self.check_depth(depth + tree::depth(&part.value))?;
-        Ok(part.clone())
+    fn scalar(&self, node: &Node, text: &str, is_plain: bool) -> Result<Value, String> {
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(error_at(node, "the text is not valid UTF-8; save the file as UTF-8"));
+        }
+        let is_typed = match node.tag().map(|tag| tag.trim_start_matches("tag:yaml.org,2002:")) {
+            None => is_plain,
+            Some("int" | "float" | "bool" | "null") => true,
+            Some("binary") => return Err(error_at(node, "!!binary is not supported")),
+            Some(_) => false,
+        };
+        let is_null = matches!(text, "" | "~" | "null" | "Null" | "NULL");
+        let is_typed = is_typed && (self.scalars == Scalars::Typed || is_null);
+        Ok(if is_typed { scalar(text.to_owned()) } else { text.into() })
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<Document, String> {
+    fn sequence(&mut self, items: &[Node], depth: usize) -> Result<Document, String> {
         let mut list = Vec::new();
-        loop {
-            let item = match self.event()? {
-                Event::SequenceEnd => return Ok(Document { value: list.into(), ..Document::default() }),
-                event => self.value(event, depth)?,
-            };
+        for item in items {
+            let item = self.value(item, depth)?;
             if !item.is_removed {
                 list.push(item.value);
             }
         }
+        Ok(Document { value: list.into(), ..Document::default() })
     }
 
-    fn mapping(&mut self, depth: usize) -> Result<Document, String> {
+    fn mapping(&mut self, entries: &[(Node, Node)], depth: usize) -> Result<Document, String> {
         let (mut map, mut resets, mut seen) = (Map::new(), Vec::new(), BTreeSet::new());
-        while let Some(key) = self.key(depth)? {
+        for (key_node, value) in entries {
+            let key = self.key(key_node)?;
             if !seen.insert(key.clone()) {
-                return Err(self.error(&format!("the key `{key}` is defined twice")));
+                return Err(error_at(key_node, &format!("the key `{key}` is defined twice")));
             }
-            let event = self.event()?;
-            let part = self.value(event, depth)?;
             if key == "<<" {
+                // The merged entries end up in this mapping, so the levels around them do not count.
+                let levels = if matches!(value.content(), Content::Sequence(_)) { 2 } else { 1 };
+                let part = self.value(value, depth.saturating_sub(levels))?;
                 resets.extend(part.resets);
-                self.merge_key(&mut map, part.value)?;
+                core_schema::merge(&mut map, key_node, part.value).map_err(|error| error.to_string())?;
                 continue;
             }
+            let part = self.value(value, depth)?;
             for mut path in part.resets {
                 self.budget.spend(VALUE_COST + key.len())?;
                 path.insert(0, key.clone());
@@ -182,50 +128,17 @@ impl Builder<'_> {
         Ok(Document { value: map.into(), resets, is_removed: false })
     }
 
-    fn key(&mut self, depth: usize) -> Result<Option<String>, String> {
-        let mut event = self.event()?;
-        match &mut event {
-            Event::MappingEnd => return Ok(None),
-            // A key is a string even if it looks like a number.
-            Event::Scalar { style, .. } => *style = ScalarStyle::SingleQuoted,
-            _ => {}
+    fn key(&self, node: &Node) -> Result<String, String> {
+        // A key is a string even if it looks like a number, so it is read as if it were quoted.
+        match node.text().map(|text| self.scalar(node, text, false)).transpose()? {
+            Some(Value::String(key)) if key.len() <= KEY_BYTES => Ok(key),
+            _ => Err(error_at(node, &format!("a key must be a string of at most {KEY_BYTES} bytes"))),
         }
-        match self.value(event, depth)?.value {
-            Value::String(key) if key.len() <= KEY_BYTES => Ok(Some(key)),
-            _ => Err(self.error(&format!("a key must be a string of at most {KEY_BYTES} bytes"))),
-        }
-    }
-
-    /// Applies a YAML merge key (`<<`). The mapping's own keys take precedence, then the keys of earlier sources.
-    fn merge_key(&self, map: &mut Map<String, Value>, sources: Value) -> Result<(), String> {
-        for source in if let Value::Array(list) = sources { list } else { vec![sources] } {
-            let Value::Object(source) = source else {
-                return Err(self.error("`<<` needs a mapping or a list of mappings"));
-            };
-            for (key, value) in source {
-                map.entry(key).or_insert(value);
-            }
-        }
-        Ok(())
     }
 }
 
-/// Formats a YAML syntax error, pointing out causes that are invisible in an editor, such as tabs.
-fn syntax_error(error: &libyaml_safer::Error, text: &str) -> String {
-    let line = error.problem_mark().and_then(|mark| text.lines().nth(mark.line.try_into().ok()?));
-    let hint = if line.is_some_and(|line| line.trim_start_matches(' ').starts_with('\t')) {
-        "; indent with spaces, not tabs"
-    } else if text.contains('\u{a0}') {
-        "; the file contains no-break spaces, which YAML does not treat as spaces"
-    } else {
-        ""
-    };
-    format!("not valid YAML: {error}{hint}")
-}
-
-fn cost(part: &Document) -> usize {
-    let resets = part.resets.iter().flatten().map(|key| VALUE_COST + key.len());
-    tree::cost(&part.value) + resets.sum::<usize>() + part.resets.len() * VALUE_COST
+fn error_at(node: &Node, problem: &str) -> String {
+    node.error(problem).to_string()
 }
 
 /// Converts an unquoted scalar to a typed value. `yes` and `22:22` are strings, as in YAML 1.2; `0755` and `1_000` are
