@@ -1,9 +1,10 @@
-//! Compiles the schema without protoc, and generates the AWS spelling of every enum value and the `Debug` impls of
-//! messages.
+//! Compiles the schema without protoc, and generates a module for each package, the AWS spelling of every enum value and
+//! the `Debug` impls of messages.
 
 mod printed;
 mod services;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptor_set.bin"), &set)?;
     let pool = DescriptorPool::decode(set.as_slice())?;
+    std::fs::write(out.join("packages.rs"), packages(&pool)?)?;
     std::fs::write(out.join("aws_names.rs"), aws_names(&pool)?)?;
     std::fs::write(out.join("printed.rs"), printed::impls(&pool)?)?;
     std::fs::write(out.join("portable.rs"), portable(&pool)?)?;
@@ -42,6 +44,28 @@ fn proto_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     }
     files.sort();
     Ok(files)
+}
+
+/// Generates the modules that include the code of each package, such as `ecs::v1` for `berth.ecs.v1`.
+fn packages(pool: &DescriptorPool) -> Result<String, Box<dyn std::error::Error>> {
+    let mut versions: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for message in messages(pool) {
+        let package = message.package_name();
+        let [_, name, version] = package.split('.').collect::<Vec<_>>()[..] else {
+            return Err(format!("the package {package} is not of the form berth.NAME.VERSION").into());
+        };
+        versions.entry(name.to_owned()).or_default().insert(version.to_owned());
+    }
+    let mut code = String::new();
+    for (name, versions) in versions {
+        writeln!(code, "pub mod {name} {{")?;
+        for version in versions {
+            writeln!(code, r#"    #[allow(unreachable_pub, clippy::all, reason = "generated code")]"#)?;
+            writeln!(code, r#"    pub mod {version} {{ generated!("berth.{name}.{version}"); }}"#)?;
+        }
+        writeln!(code, "}}")?;
+    }
+    Ok(code)
 }
 
 /// Returns every message for which a Rust struct is generated.
