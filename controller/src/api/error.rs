@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use berth_model::command::Rejection;
-use berth_model::core::error::{ApiError, AsgError, EcrError, Exception, S3Error};
+use berth_model::core::error::{ApiError, Exception, Kind};
 use berth_process::token;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -15,12 +15,6 @@ use tonic_types::{ErrorDetails, StatusExt};
 use super::ProposeError;
 use crate::error::Unavailable;
 use crate::limits::RETRY_DELAY;
-
-mod ec2;
-
-mod route53;
-mod sns;
-mod stack;
 
 /// The `domain` of every `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "berth.ecs";
@@ -124,193 +118,17 @@ fn refused(refusal: &ApiError) -> Status {
     )
 }
 
-/// Returns the gRPC status code for an AWS exception.
 fn code_of(exception: Exception) -> Code {
-    match exception {
-        Exception::Asg(AsgError::AlreadyExists) => Code::AlreadyExists,
-        Exception::Asg(_) => Code::FailedPrecondition,
-        Exception::Route53(error) => route53::code(error),
-        Exception::Elb(_) | Exception::CodeDeploy(_) => Code::FailedPrecondition,
-        Exception::Stack(error) => stack::code(error),
-        Exception::Sns(error) => sns::code(error),
-        Exception::Ecr(error) => code_of_ecr(error),
-        Exception::S3(error) => code_of_s3(error),
-        Exception::Ec2(error) => ec2::code(error),
-        Exception::InvalidParameter => Code::InvalidArgument,
-        Exception::Client
-        | Exception::ClusterContainsContainerInstances
-        | Exception::ClusterContainsServices
-        | Exception::ClusterContainsTasks
-        | Exception::ClusterContainsCapacityProvider
-        | Exception::ServiceNotActive
-        | Exception::DaemonNotActive
-        | Exception::InvalidRequest
-        | Exception::ResourceInUse
-        | Exception::DeleteConflict
-        | Exception::DependencyViolation
-        | Exception::NoUpdateAvailable
-        | Exception::PlatformTaskDefinitionIncompatibility
-        | Exception::OperationNotPermitted
-        | Exception::DiscoveryInUse
-        | Exception::ResourceConflict
-        | Exception::TargetNotConnected => Code::FailedPrecondition,
-        Exception::Validation
-        | Exception::InvalidResourceType
-        | Exception::MalformedPolicyDocument
-        | Exception::PublicPolicy
-        | Exception::InvalidConfigurationRequest
-        | Exception::InvalidSecurityGroup
-        | Exception::DeploymentCompleted
-        | Exception::DeploymentNotReady
-        | Exception::InvalidRevision
-        | Exception::InvalidArn
-        | Exception::InvalidTarget
-        | Exception::InvalidLoadBalancerAction
-        | Exception::IncompatibleProtocols
-        | Exception::InvalidInput
-        | Exception::InvalidParameterValue
-        | Exception::MissingRequiredParameter
-        | Exception::InvalidParameterCombination
-        | Exception::InvalidAllowedPattern
-        | Exception::ParameterPatternMismatch
-        | Exception::InvalidNextToken
-        | Exception::InvalidLookupAttributes
-        | Exception::InvalidTimeRange
-        | Exception::InvalidMaxResults
-        | Exception::InvalidLookupToken
-        | Exception::InvalidEventCategory
-        | Exception::InvalidFormat
-        | Exception::InvalidEventPattern
-        | Exception::InvalidDashboard
-        | Exception::PlatformUnknown => Code::InvalidArgument,
-        Exception::ParameterNotFound
-        | Exception::ParameterVersionNotFound
-        | Exception::InvalidResourceId
-        | Exception::SubnetNotFound
-        | Exception::VpcNotFound
-        | Exception::GroupNotFound
-        | Exception::InterfaceNotFound
-        | Exception::InstanceNotFound
-        | Exception::NoSuchEntity
-        | Exception::PermissionNotFound
-        | Exception::RouteTableNotFound
-        | Exception::RuleNotFound
-        | Exception::TaggedNotFound
-        | Exception::ClusterNotFound
-        | Exception::ServiceNotFound
-        | Exception::TargetNotFound
-        | Exception::ServiceDeploymentNotFound
-        | Exception::TaskSetNotFound
-        | Exception::ResourceNotFound
-        | Exception::NamespaceNotFound
-        | Exception::GatewayNotFound
-        | Exception::DaemonNotFound
-        | Exception::ApplicationNotFound
-        | Exception::DeploymentGroupNotFound
-        | Exception::DeploymentNotFound
-        | Exception::DeploymentConfigNotFound
-        | Exception::LoadBalancerNotFound
-        | Exception::ListenerNotFound
-        | Exception::BalancerRuleNotFound
-        | Exception::CertificateNotFound
-        | Exception::SslPolicyNotFound
-        | Exception::DiscoveryNamespaceNotFound
-        | Exception::DiscoveryNameNotFound
-        | Exception::DiscoveryInstanceNotFound
-        | Exception::CustomHealthNotFound
-        | Exception::OperationNotFound
-        | Exception::ObjectNotFound
-        | Exception::AlarmNotFound
-        | Exception::TargetGroupNotFound => Code::NotFound,
-        Exception::AttributeLimitExceeded
-        | Exception::LimitExceeded
-        | Exception::ParameterLimitExceeded
-        | Exception::ParameterVersionLabelLimitExceeded
-        | Exception::ParameterMaxVersionLimitExceeded
-        | Exception::TooManyLoadBalancers
-        | Exception::TooManyListeners
-        | Exception::TooManyRules
-        | Exception::TooManyTargetGroups
-        | Exception::TooManyTargets
-        | Exception::TooManyTags
-        | Exception::TooManyUniqueTargetGroups
-        | Exception::TooManyCertificates
-        | Exception::DiscoveryLimitExceeded
-        | Exception::AlarmLimitExceeded
-        | Exception::NameAttributesLimitExceeded
-        | Exception::TooManyTagsOfResource
-        | Exception::Throttling => Code::ResourceExhausted,
-        Exception::Conflict
-        | Exception::EntityAlreadyExists
-        | Exception::GroupDuplicate
-        | Exception::PermissionDuplicate
-        | Exception::ParameterAlreadyExists
-        | Exception::DuplicateLoadBalancerName
-        | Exception::DuplicateTargetGroupName
-        | Exception::ApplicationExists
-        | Exception::DeploymentGroupExists
-        | Exception::DuplicateListener
-        | Exception::ResourceExists
-        | Exception::PriorityInUse
-        | Exception::NamespaceAlreadyExists
-        | Exception::DiscoveryNameExists
-        | Exception::ResourceAlreadyExists => Code::AlreadyExists,
-        Exception::UnsupportedFeature => Code::Unimplemented,
-        Exception::AccessDenied | Exception::InvalidIdentityToken | Exception::TokenExpired => {
-            Code::PermissionDenied
-        }
-        Exception::SessionTimeout => Code::DeadlineExceeded,
-        Exception::Server => Code::Internal,
-    }
-}
-
-fn code_of_ecr(error: EcrError) -> Code {
-    match error {
-        EcrError::RepositoryNotFound
-        | EcrError::ImageNotFound
-        | EcrError::UploadNotFound
-        | EcrError::LayersNotFound
-        | EcrError::ReferencedImagesNotFound
-        | EcrError::RepositoryPolicyNotFound
-        | EcrError::LifecyclePolicyNotFound
-        | EcrError::LifecyclePolicyPreviewNotFound
-        | EcrError::PullThroughCacheRuleNotFound
-        | EcrError::SecretNotFound
-        | EcrError::ScanNotFound => Code::NotFound,
-        EcrError::RepositoryAlreadyExists
-        | EcrError::ImageAlreadyExists
-        | EcrError::ImageTagAlreadyExists
-        | EcrError::PullThroughCacheRuleAlreadyExists => Code::AlreadyExists,
-        EcrError::RepositoryNotEmpty
-        | EcrError::UnsupportedImageType
-        | EcrError::UnableToGetUpstreamImage
-        | EcrError::UnableToGetUpstreamLayer => Code::FailedPrecondition,
-        EcrError::InvalidLayer
-        | EcrError::InvalidLayerPart
-        | EcrError::ImageDigestDoesNotMatch
-        | EcrError::InvalidTagParameter => Code::InvalidArgument,
-        EcrError::TooManyTags => Code::ResourceExhausted,
-    }
-}
-
-fn code_of_s3(error: S3Error) -> Code {
-    match error {
-        S3Error::NoSuchBucket | S3Error::NoSuchKey | S3Error::NoSuchUpload => Code::NotFound,
-        S3Error::BucketAlreadyOwnedByYou => Code::AlreadyExists,
-        S3Error::BucketNotEmpty | S3Error::PreconditionFailed => Code::FailedPrecondition,
-        S3Error::InvalidBucketName
-        | S3Error::InvalidRange
-        | S3Error::InvalidPart
-        | S3Error::InvalidPartOrder
-        | S3Error::InvalidTag
-        | S3Error::EntityTooLarge
-        | S3Error::EntityTooSmall
-        | S3Error::BadDigest
-        | S3Error::IncompleteBody
-        | S3Error::MetadataTooLarge
-        | S3Error::KeyTooLong
-        | S3Error::MalformedPolicy => Code::InvalidArgument,
-        S3Error::TooManyBuckets | S3Error::InsufficientStorage => Code::ResourceExhausted,
+    match exception.kind() {
+        Kind::AlreadyExists => Code::AlreadyExists,
+        Kind::DeadlineExceeded => Code::DeadlineExceeded,
+        Kind::FailedPrecondition => Code::FailedPrecondition,
+        Kind::Internal => Code::Internal,
+        Kind::InvalidArgument => Code::InvalidArgument,
+        Kind::NotFound => Code::NotFound,
+        Kind::PermissionDenied => Code::PermissionDenied,
+        Kind::ResourceExhausted => Code::ResourceExhausted,
+        Kind::Unimplemented => Code::Unimplemented,
     }
 }
 

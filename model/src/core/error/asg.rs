@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// An EC2 Auto Scaling error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -16,13 +16,14 @@ pub enum AsgError {
 // === impl AsgError ===
 
 impl AsgError {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::AlreadyExists => "AlreadyExists",
-            Self::ScalingActivityInProgress => "ScalingActivityInProgress",
-            Self::InstanceRefreshInProgress => "InstanceRefreshInProgress",
-            Self::ActiveInstanceRefreshNotFound => "ActiveInstanceRefreshNotFound",
+            Self::AlreadyExists => ("AlreadyExists", Kind::AlreadyExists),
+            Self::ScalingActivityInProgress => ("ScalingActivityInProgress", Kind::FailedPrecondition),
+            Self::InstanceRefreshInProgress => ("InstanceRefreshInProgress", Kind::FailedPrecondition),
+            Self::ActiveInstanceRefreshNotFound => {
+                ("ActiveInstanceRefreshNotFound", Kind::FailedPrecondition)
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// A CodeDeploy error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,18 +21,27 @@ pub enum CodeDeployError {
 // === impl CodeDeployError ===
 
 impl CodeDeployError {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::BatchLimitExceeded => "BatchLimitExceededException",
-            Self::DeploymentConfigAlreadyExists => "DeploymentConfigAlreadyExistsException",
-            Self::DeploymentConfigInUse => "DeploymentConfigInUseException",
-            Self::DeploymentConfigLimitExceeded => "DeploymentConfigLimitExceededException",
-            Self::DeploymentTargetDoesNotExist => "DeploymentTargetDoesNotExistException",
-            Self::InvalidComputePlatform => "InvalidComputePlatformException",
-            Self::InvalidDeploymentConfigName => "InvalidDeploymentConfigNameException",
-            Self::InvalidOperation => "InvalidOperationException",
-            Self::InvalidTrafficRoutingConfiguration => "InvalidTrafficRoutingConfigurationException",
+            Self::BatchLimitExceeded => ("BatchLimitExceededException", Kind::FailedPrecondition),
+            Self::DeploymentConfigAlreadyExists => {
+                ("DeploymentConfigAlreadyExistsException", Kind::FailedPrecondition)
+            }
+            Self::DeploymentConfigInUse => ("DeploymentConfigInUseException", Kind::FailedPrecondition),
+            Self::DeploymentConfigLimitExceeded => {
+                ("DeploymentConfigLimitExceededException", Kind::FailedPrecondition)
+            }
+            Self::DeploymentTargetDoesNotExist => {
+                ("DeploymentTargetDoesNotExistException", Kind::FailedPrecondition)
+            }
+            Self::InvalidComputePlatform => ("InvalidComputePlatformException", Kind::FailedPrecondition),
+            Self::InvalidDeploymentConfigName => {
+                ("InvalidDeploymentConfigNameException", Kind::FailedPrecondition)
+            }
+            Self::InvalidOperation => ("InvalidOperationException", Kind::FailedPrecondition),
+            Self::InvalidTrafficRoutingConfiguration => {
+                ("InvalidTrafficRoutingConfigurationException", Kind::FailedPrecondition)
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// An EC2 error code. See [`Self::name`] for AWS's spelling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,48 +51,53 @@ pub enum Ec2Error {
 // === impl Ec2Error ===
 
 impl Ec2Error {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::TemplateIdNotFound => "InvalidLaunchTemplateId.NotFound",
-            Self::TemplateNameNotFound => "InvalidLaunchTemplateName.NotFoundException",
-            Self::TemplateVersionNotFound => "InvalidLaunchTemplateId.VersionNotFound",
-            Self::TemplateNameExists => "InvalidLaunchTemplateName.AlreadyExistsException",
-            Self::TemplateNameMalformed => "InvalidLaunchTemplateName.MalformedException",
-            Self::UserDataMalformed => "InvalidUserData.Malformed",
-            Self::IdempotentParameterMismatch => "IdempotentParameterMismatch",
-            Self::InstanceTypeNotFound => "InvalidInstanceType",
-            Self::ImageNotFound => "InvalidAMIID.NotFound",
-            Self::InternetGatewayNotFound => "InvalidInternetGatewayID.NotFound",
-            Self::NatGatewayNotFound => "NatGatewayNotFound",
-            Self::AllocationNotFound => "InvalidAllocationID.NotFound",
-            Self::KeyPairNotFound => "InvalidKeyPair.NotFound",
-            Self::KeyPairExists => "InvalidKeyPair.Duplicate",
-            Self::AddressNotFound => "InvalidAddress.NotFound",
-            Self::EndpointNotFound => "InvalidVpcEndpointId.NotFound",
-            Self::AclNotFound => "InvalidNetworkAclID.NotFound",
-            Self::AclEntryNotFound => "InvalidNetworkAclEntry.NotFound",
-            Self::AssociationNotFound => "InvalidAssociationID.NotFound",
-            Self::CidrAssociationNotFound => "InvalidVpcCidrBlockAssociationID.NotFound",
-            Self::RouteNotFound => "InvalidRoute.NotFound",
-            Self::DhcpOptionsNotFound => "InvalidDhcpOptionID.NotFound",
-            Self::VpnGatewayNotFound => "InvalidVpnGatewayID.NotFound",
-            Self::PrefixListNotFound => "InvalidPrefixListId.NotFound",
-            Self::InvalidServiceName => "InvalidServiceName",
-            Self::AclEntryExists => "NetworkAclEntryAlreadyExists",
-            Self::RouteExists => "RouteAlreadyExists",
-            Self::AlreadyAssociated => "Resource.AlreadyAssociated",
-            Self::DefaultVpcExists => "DefaultVpcAlreadyExists",
-            Self::DefaultSubnetExists => "DefaultSubnetAlreadyExistsInAvailabilityZone",
-            Self::SubnetConflict => "InvalidSubnet.Conflict",
-            Self::VpcRange => "InvalidVpc.Range",
-            Self::SubnetRange => "InvalidSubnet.Range",
-            Self::MissingParameter => "MissingParameter",
-            Self::GatewayNotAttached => "Gateway.NotAttached",
-            Self::AddressInUse => "InvalidIPAddress.InUse",
-            Self::CannotDelete => "CannotDelete",
-            Self::OperationNotPermitted => "OperationNotPermitted",
-            Self::ResourceLimitExceeded => "ResourceLimitExceeded",
+            Self::TemplateIdNotFound => ("InvalidLaunchTemplateId.NotFound", Kind::NotFound),
+            Self::TemplateNameNotFound => ("InvalidLaunchTemplateName.NotFoundException", Kind::NotFound),
+            Self::TemplateVersionNotFound => ("InvalidLaunchTemplateId.VersionNotFound", Kind::NotFound),
+            Self::TemplateNameExists => {
+                ("InvalidLaunchTemplateName.AlreadyExistsException", Kind::AlreadyExists)
+            }
+            Self::TemplateNameMalformed => {
+                ("InvalidLaunchTemplateName.MalformedException", Kind::InvalidArgument)
+            }
+            Self::UserDataMalformed => ("InvalidUserData.Malformed", Kind::InvalidArgument),
+            Self::IdempotentParameterMismatch => ("IdempotentParameterMismatch", Kind::AlreadyExists),
+            Self::InstanceTypeNotFound => ("InvalidInstanceType", Kind::NotFound),
+            Self::ImageNotFound => ("InvalidAMIID.NotFound", Kind::NotFound),
+            Self::InternetGatewayNotFound => ("InvalidInternetGatewayID.NotFound", Kind::NotFound),
+            Self::NatGatewayNotFound => ("NatGatewayNotFound", Kind::NotFound),
+            Self::AllocationNotFound => ("InvalidAllocationID.NotFound", Kind::NotFound),
+            Self::KeyPairNotFound => ("InvalidKeyPair.NotFound", Kind::NotFound),
+            Self::KeyPairExists => ("InvalidKeyPair.Duplicate", Kind::AlreadyExists),
+            Self::AddressNotFound => ("InvalidAddress.NotFound", Kind::NotFound),
+            Self::EndpointNotFound => ("InvalidVpcEndpointId.NotFound", Kind::NotFound),
+            Self::AclNotFound => ("InvalidNetworkAclID.NotFound", Kind::NotFound),
+            Self::AclEntryNotFound => ("InvalidNetworkAclEntry.NotFound", Kind::NotFound),
+            Self::AssociationNotFound => ("InvalidAssociationID.NotFound", Kind::NotFound),
+            Self::CidrAssociationNotFound => ("InvalidVpcCidrBlockAssociationID.NotFound", Kind::NotFound),
+            Self::RouteNotFound => ("InvalidRoute.NotFound", Kind::NotFound),
+            Self::DhcpOptionsNotFound => ("InvalidDhcpOptionID.NotFound", Kind::NotFound),
+            Self::VpnGatewayNotFound => ("InvalidVpnGatewayID.NotFound", Kind::NotFound),
+            Self::PrefixListNotFound => ("InvalidPrefixListId.NotFound", Kind::NotFound),
+            Self::InvalidServiceName => ("InvalidServiceName", Kind::NotFound),
+            Self::AclEntryExists => ("NetworkAclEntryAlreadyExists", Kind::AlreadyExists),
+            Self::RouteExists => ("RouteAlreadyExists", Kind::AlreadyExists),
+            Self::AlreadyAssociated => ("Resource.AlreadyAssociated", Kind::AlreadyExists),
+            Self::DefaultVpcExists => ("DefaultVpcAlreadyExists", Kind::AlreadyExists),
+            Self::DefaultSubnetExists => {
+                ("DefaultSubnetAlreadyExistsInAvailabilityZone", Kind::AlreadyExists)
+            }
+            Self::SubnetConflict => ("InvalidSubnet.Conflict", Kind::AlreadyExists),
+            Self::VpcRange => ("InvalidVpc.Range", Kind::InvalidArgument),
+            Self::SubnetRange => ("InvalidSubnet.Range", Kind::InvalidArgument),
+            Self::MissingParameter => ("MissingParameter", Kind::InvalidArgument),
+            Self::GatewayNotAttached => ("Gateway.NotAttached", Kind::FailedPrecondition),
+            Self::AddressInUse => ("InvalidIPAddress.InUse", Kind::FailedPrecondition),
+            Self::CannotDelete => ("CannotDelete", Kind::FailedPrecondition),
+            Self::OperationNotPermitted => ("OperationNotPermitted", Kind::FailedPrecondition),
+            Self::ResourceLimitExceeded => ("ResourceLimitExceeded", Kind::ResourceExhausted),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// An ECR exception. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,33 +36,36 @@ pub enum EcrError {
 // === impl EcrError ===
 
 impl EcrError {
-    /// Returns the exception name that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::RepositoryNotFound => "RepositoryNotFoundException",
-            Self::ImageNotFound => "ImageNotFoundException",
-            Self::UploadNotFound => "UploadNotFoundException",
-            Self::LayersNotFound => "LayersNotFoundException",
-            Self::ReferencedImagesNotFound => "ReferencedImagesNotFoundException",
-            Self::RepositoryPolicyNotFound => "RepositoryPolicyNotFoundException",
-            Self::LifecyclePolicyNotFound => "LifecyclePolicyNotFoundException",
-            Self::LifecyclePolicyPreviewNotFound => "LifecyclePolicyPreviewNotFoundException",
-            Self::PullThroughCacheRuleNotFound => "PullThroughCacheRuleNotFoundException",
-            Self::SecretNotFound => "SecretNotFoundException",
-            Self::ScanNotFound => "ScanNotFoundException",
-            Self::RepositoryAlreadyExists => "RepositoryAlreadyExistsException",
-            Self::ImageAlreadyExists => "ImageAlreadyExistsException",
-            Self::ImageTagAlreadyExists => "ImageTagAlreadyExistsException",
-            Self::PullThroughCacheRuleAlreadyExists => "PullThroughCacheRuleAlreadyExistsException",
-            Self::RepositoryNotEmpty => "RepositoryNotEmptyException",
-            Self::UnsupportedImageType => "UnsupportedImageTypeException",
-            Self::UnableToGetUpstreamImage => "UnableToGetUpstreamImageException",
-            Self::UnableToGetUpstreamLayer => "UnableToGetUpstreamLayerException",
-            Self::InvalidLayer => "InvalidLayerException",
-            Self::InvalidLayerPart => "InvalidLayerPartException",
-            Self::ImageDigestDoesNotMatch => "ImageDigestDoesNotMatchException",
-            Self::InvalidTagParameter => "InvalidTagParameterException",
-            Self::TooManyTags => "TooManyTagsException",
+            Self::RepositoryNotFound => ("RepositoryNotFoundException", Kind::NotFound),
+            Self::ImageNotFound => ("ImageNotFoundException", Kind::NotFound),
+            Self::UploadNotFound => ("UploadNotFoundException", Kind::NotFound),
+            Self::LayersNotFound => ("LayersNotFoundException", Kind::NotFound),
+            Self::ReferencedImagesNotFound => ("ReferencedImagesNotFoundException", Kind::NotFound),
+            Self::RepositoryPolicyNotFound => ("RepositoryPolicyNotFoundException", Kind::NotFound),
+            Self::LifecyclePolicyNotFound => ("LifecyclePolicyNotFoundException", Kind::NotFound),
+            Self::LifecyclePolicyPreviewNotFound => {
+                ("LifecyclePolicyPreviewNotFoundException", Kind::NotFound)
+            }
+            Self::PullThroughCacheRuleNotFound => ("PullThroughCacheRuleNotFoundException", Kind::NotFound),
+            Self::SecretNotFound => ("SecretNotFoundException", Kind::NotFound),
+            Self::ScanNotFound => ("ScanNotFoundException", Kind::NotFound),
+            Self::RepositoryAlreadyExists => ("RepositoryAlreadyExistsException", Kind::AlreadyExists),
+            Self::ImageAlreadyExists => ("ImageAlreadyExistsException", Kind::AlreadyExists),
+            Self::ImageTagAlreadyExists => ("ImageTagAlreadyExistsException", Kind::AlreadyExists),
+            Self::PullThroughCacheRuleAlreadyExists => {
+                ("PullThroughCacheRuleAlreadyExistsException", Kind::AlreadyExists)
+            }
+            Self::RepositoryNotEmpty => ("RepositoryNotEmptyException", Kind::FailedPrecondition),
+            Self::UnsupportedImageType => ("UnsupportedImageTypeException", Kind::FailedPrecondition),
+            Self::UnableToGetUpstreamImage => ("UnableToGetUpstreamImageException", Kind::FailedPrecondition),
+            Self::UnableToGetUpstreamLayer => ("UnableToGetUpstreamLayerException", Kind::FailedPrecondition),
+            Self::InvalidLayer => ("InvalidLayerException", Kind::InvalidArgument),
+            Self::InvalidLayerPart => ("InvalidLayerPartException", Kind::InvalidArgument),
+            Self::ImageDigestDoesNotMatch => ("ImageDigestDoesNotMatchException", Kind::InvalidArgument),
+            Self::InvalidTagParameter => ("InvalidTagParameterException", Kind::InvalidArgument),
+            Self::TooManyTags => ("TooManyTagsException", Kind::ResourceExhausted),
         }
     }
 }

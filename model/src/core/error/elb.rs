@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// A Classic Load Balancer error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -16,13 +16,12 @@ pub enum ElbError {
 // === impl ElbError ===
 
 impl ElbError {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::PolicyNotFound => "PolicyNotFound",
-            Self::DuplicatePolicyName => "DuplicatePolicyName",
-            Self::TooManyPolicies => "TooManyPolicies",
-            Self::InvalidInstance => "InvalidInstance",
+            Self::PolicyNotFound => ("PolicyNotFound", Kind::FailedPrecondition),
+            Self::DuplicatePolicyName => ("DuplicatePolicyName", Kind::FailedPrecondition),
+            Self::TooManyPolicies => ("TooManyPolicies", Kind::FailedPrecondition),
+            Self::InvalidInstance => ("InvalidInstance", Kind::FailedPrecondition),
         }
     }
 }

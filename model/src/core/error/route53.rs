@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// A Route 53 error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,23 +26,22 @@ pub enum Route53Error {
 // === impl Route53Error ===
 
 impl Route53Error {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::NoSuchHostedZone => "NoSuchHostedZone",
-            Self::NoSuchChange => "NoSuchChange",
-            Self::NoSuchHealthCheck => "NoSuchHealthCheck",
-            Self::HostedZoneAlreadyExists => "HostedZoneAlreadyExists",
-            Self::HostedZoneNotEmpty => "HostedZoneNotEmpty",
-            Self::TooManyHostedZones => "TooManyHostedZones",
-            Self::LimitsExceeded => "LimitsExceeded",
-            Self::InvalidChangeBatch => "InvalidChangeBatch",
-            Self::InvalidDomainName => "InvalidDomainName",
-            Self::InvalidVpcId => "InvalidVPCId",
-            Self::ConflictingDomainExists => "ConflictingDomainExists",
-            Self::PublicZoneVpcAssociation => "PublicZoneVPCAssociation",
-            Self::LastVpcAssociation => "LastVPCAssociation",
-            Self::VpcAssociationNotFound => "VPCAssociationNotFound",
+            Self::NoSuchHostedZone => ("NoSuchHostedZone", Kind::NotFound),
+            Self::NoSuchChange => ("NoSuchChange", Kind::NotFound),
+            Self::NoSuchHealthCheck => ("NoSuchHealthCheck", Kind::NotFound),
+            Self::HostedZoneAlreadyExists => ("HostedZoneAlreadyExists", Kind::AlreadyExists),
+            Self::HostedZoneNotEmpty => ("HostedZoneNotEmpty", Kind::FailedPrecondition),
+            Self::TooManyHostedZones => ("TooManyHostedZones", Kind::FailedPrecondition),
+            Self::LimitsExceeded => ("LimitsExceeded", Kind::FailedPrecondition),
+            Self::InvalidChangeBatch => ("InvalidChangeBatch", Kind::InvalidArgument),
+            Self::InvalidDomainName => ("InvalidDomainName", Kind::InvalidArgument),
+            Self::InvalidVpcId => ("InvalidVPCId", Kind::InvalidArgument),
+            Self::ConflictingDomainExists => ("ConflictingDomainExists", Kind::AlreadyExists),
+            Self::PublicZoneVpcAssociation => ("PublicZoneVPCAssociation", Kind::FailedPrecondition),
+            Self::LastVpcAssociation => ("LastVPCAssociation", Kind::FailedPrecondition),
+            Self::VpcAssociationNotFound => ("VPCAssociationNotFound", Kind::NotFound),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// An S3 error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,29 +32,28 @@ pub enum S3Error {
 // === impl S3Error ===
 
 impl S3Error {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::NoSuchBucket => "NoSuchBucket",
-            Self::NoSuchKey => "NoSuchKey",
-            Self::NoSuchUpload => "NoSuchUpload",
-            Self::BucketAlreadyOwnedByYou => "BucketAlreadyOwnedByYou",
-            Self::BucketNotEmpty => "BucketNotEmpty",
-            Self::PreconditionFailed => "PreconditionFailed",
-            Self::InvalidBucketName => "InvalidBucketName",
-            Self::InvalidRange => "InvalidRange",
-            Self::InvalidPart => "InvalidPart",
-            Self::InvalidPartOrder => "InvalidPartOrder",
-            Self::InvalidTag => "InvalidTag",
-            Self::EntityTooLarge => "EntityTooLarge",
-            Self::EntityTooSmall => "EntityTooSmall",
-            Self::BadDigest => "BadDigest",
-            Self::IncompleteBody => "IncompleteBody",
-            Self::MetadataTooLarge => "MetadataTooLarge",
-            Self::KeyTooLong => "KeyTooLongError",
-            Self::MalformedPolicy => "MalformedPolicy",
-            Self::TooManyBuckets => "TooManyBuckets",
-            Self::InsufficientStorage => "InsufficientStorage",
+            Self::NoSuchBucket => ("NoSuchBucket", Kind::NotFound),
+            Self::NoSuchKey => ("NoSuchKey", Kind::NotFound),
+            Self::NoSuchUpload => ("NoSuchUpload", Kind::NotFound),
+            Self::BucketAlreadyOwnedByYou => ("BucketAlreadyOwnedByYou", Kind::AlreadyExists),
+            Self::BucketNotEmpty => ("BucketNotEmpty", Kind::FailedPrecondition),
+            Self::PreconditionFailed => ("PreconditionFailed", Kind::FailedPrecondition),
+            Self::InvalidBucketName => ("InvalidBucketName", Kind::InvalidArgument),
+            Self::InvalidRange => ("InvalidRange", Kind::InvalidArgument),
+            Self::InvalidPart => ("InvalidPart", Kind::InvalidArgument),
+            Self::InvalidPartOrder => ("InvalidPartOrder", Kind::InvalidArgument),
+            Self::InvalidTag => ("InvalidTag", Kind::InvalidArgument),
+            Self::EntityTooLarge => ("EntityTooLarge", Kind::InvalidArgument),
+            Self::EntityTooSmall => ("EntityTooSmall", Kind::InvalidArgument),
+            Self::BadDigest => ("BadDigest", Kind::InvalidArgument),
+            Self::IncompleteBody => ("IncompleteBody", Kind::InvalidArgument),
+            Self::MetadataTooLarge => ("MetadataTooLarge", Kind::InvalidArgument),
+            Self::KeyTooLong => ("KeyTooLongError", Kind::InvalidArgument),
+            Self::MalformedPolicy => ("MalformedPolicy", Kind::InvalidArgument),
+            Self::TooManyBuckets => ("TooManyBuckets", Kind::ResourceExhausted),
+            Self::InsufficientStorage => ("InsufficientStorage", Kind::ResourceExhausted),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// An SNS error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -18,15 +18,14 @@ pub enum SnsError {
 // === impl SnsError ===
 
 impl SnsError {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::InvalidParameter => "InvalidParameter",
-            Self::NotFound => "NotFound",
-            Self::ResourceNotFound => "ResourceNotFound",
-            Self::TopicLimitExceeded => "TopicLimitExceeded",
-            Self::SubscriptionLimitExceeded => "SubscriptionLimitExceeded",
-            Self::TagLimitExceeded => "TagLimitExceeded",
+            Self::InvalidParameter => ("InvalidParameter", Kind::InvalidArgument),
+            Self::NotFound => ("NotFound", Kind::NotFound),
+            Self::ResourceNotFound => ("ResourceNotFound", Kind::NotFound),
+            Self::TopicLimitExceeded => ("TopicLimitExceeded", Kind::ResourceExhausted),
+            Self::SubscriptionLimitExceeded => ("SubscriptionLimitExceeded", Kind::ResourceExhausted),
+            Self::TagLimitExceeded => ("TagLimitExceeded", Kind::ResourceExhausted),
         }
     }
 }

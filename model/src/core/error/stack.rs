@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Exception;
+use super::{Exception, Kind};
 
 /// A CloudFormation error code. The variants have AWS's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,14 +17,13 @@ pub enum StackError {
 // === impl StackError ===
 
 impl StackError {
-    /// Returns the error code that is sent to clients.
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name_and_kind(self) -> (&'static str, Kind) {
         match self {
-            Self::Validation => "ValidationError",
-            Self::AlreadyExists => "AlreadyExistsException",
-            Self::ChangeSetNotFound => "ChangeSetNotFound",
-            Self::InsufficientCapabilities => "InsufficientCapabilitiesException",
-            Self::InvalidChangeSetStatus => "InvalidChangeSetStatus",
+            Self::Validation => ("ValidationError", Kind::InvalidArgument),
+            Self::AlreadyExists => ("AlreadyExistsException", Kind::AlreadyExists),
+            Self::ChangeSetNotFound => ("ChangeSetNotFound", Kind::NotFound),
+            Self::InsufficientCapabilities => ("InsufficientCapabilitiesException", Kind::InvalidArgument),
+            Self::InvalidChangeSetStatus => ("InvalidChangeSetStatus", Kind::FailedPrecondition),
         }
     }
 }
