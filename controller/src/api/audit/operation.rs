@@ -43,48 +43,11 @@ pub(super) enum Kind {
 /// The name prefixes of read operations, as AWS uses them.
 const READ_VERBS: [&str; 5] = ["BatchGet", "Describe", "Get", "List", "Simulate"];
 
-/// The operations whose kind cannot be derived from their name.
-const EXCEPTIONS: &[(&str, &str, Kind)] = &[
-    ("admin", "ReadLogs", Kind::Read),
-    ("admin", "ReadUsage", Kind::Read),
-    ("admin", "SaveBackup", Kind::SecretRead),
-    ("admin", "WatchEvents", Kind::Read),
-    ("admin", "WhoAmI", Kind::Read),
-    ("agent", "OpenContainerLog", Kind::Routine),
-    ("agent", "ProtectTask", Kind::ChangeWith("protection_enabled")),
-    ("agent", "PushConduit", Kind::Routine),
-    ("agent", "PushLogs", Kind::Routine),
-    ("agent", "PutContainerLog", Kind::Routine),
-    ("agent", "Session", Kind::Routine),
-    ("cloudtrail", "LookupEvents", Kind::Read),
-    ("cloudwatch", "PutMetricData", Kind::Routine),
-    ("discovery", "DiscoverInstances", Kind::Read),
-    ("discovery", "DiscoverInstancesRevision", Kind::Read),
-    ("ecr", "BatchCheckLayerAvailability", Kind::Read),
-    ("ecr", "InitiateLayerUpload", Kind::Read),
-    ("ecr", "UploadLayerPart", Kind::Routine),
-    ("ecr", "ValidatePullThroughCacheRule", Kind::Read),
-    ("ecs", "DiscoverPollEndpoint", Kind::Read),
-    ("events", "PutEvents", Kind::Routine),
-    ("events", "TestEventPattern", Kind::Read),
-    ("host", "RefreshHostCredential", Kind::Routine),
-    ("logs", "FilterLogEvents", Kind::Read),
-    ("logs", "PutLogEvents", Kind::Routine),
-    ("logs", "StartLiveTail", Kind::Read),
-    ("logs", "TestMetricFilter", Kind::Read),
-    ("s3", "HeadBucket", Kind::Read),
-    ("s3", "HeadObject", Kind::Read),
-    ("s3", "UploadPart", Kind::Routine),
-    ("scheduler", "Explain", Kind::Read),
-    ("sns", "Publish", Kind::Routine),
-    ("ssm", "GetParameter", Kind::ParameterRead),
-    ("ssm", "GetParameterHistory", Kind::ParameterRead),
-    ("ssm", "GetParameters", Kind::ParameterRead),
-    ("ssm", "GetParametersByPath", Kind::ParameterRead),
-    ("traffic", "KeepAccessLog", Kind::Routine),
-    ("traffic", "Session", Kind::Routine),
-];
+/// The packages that do not mirror an AWS service.
+const OWN_PACKAGES: [&str; 11] =
+    ["admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "scheduler", "traffic", "volume"];
 
+static AUDIT: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("audit"));
 static SECRET: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("secret"));
 static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
     let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
@@ -105,20 +68,18 @@ pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
 
 /// Returns the CloudTrail `eventSource` of a package such as `ecs`.
 pub(crate) fn event_source(package: &str) -> String {
+    if package.is_empty() || OWN_PACKAGES.contains(&package) {
+        return "berth".to_owned();
+    }
+    // An AWS service's source is its signing name, which most packages are named after.
     let service = match package {
         "asg" => "autoscaling",
-        "route53" => package,
-        "events" => package,
-        "cloudformation" => package,
         "autoscaling" => "application-autoscaling",
         "cloudwatch" => "monitoring",
         "discovery" => "servicediscovery",
         "schedules" => "scheduler",
-        "sns" => package,
         "classic" | "elb" => "elasticloadbalancing",
-        "acm" | "cloudtrail" | "codedeploy" | "ec2" | "ecr" | "ecs" | "iam" | "logs" | "secretsmanager"
-        | "s3" | "ssm" | "sts" => package,
-        _ => return "berth".to_owned(),
+        _ => package,
     };
     format!("{service}.amazonaws.com")
 }
@@ -149,11 +110,10 @@ impl Operation {
     fn of(method: &MethodDescriptor) -> Self {
         let package = method.parent_service().package_name().split('.').nth(1).unwrap_or_default().to_owned();
         let name = method.name().to_owned();
-        let listed = EXCEPTIONS.iter().find(|(of, listed, _)| *of == package && *listed == name);
         let has_verb =
             |verb| name.strip_prefix(verb).is_some_and(|noun| noun.starts_with(char::is_uppercase));
-        let kind = match listed {
-            Some((_, _, kind)) => *kind,
+        let kind = match Kind::declared_by(method) {
+            Some(kind) => kind,
             None if package == "peer" || package == "blob" => Kind::Routine,
             None if !READ_VERBS.into_iter().any(has_verb) => Kind::Change,
             None if has_secret(&method.output(), &mut Vec::new()) => Kind::SecretRead,
@@ -173,6 +133,23 @@ impl Operation {
 // === impl Kind ===
 
 impl Kind {
+    /// Returns the kind in the method's `audit` option, if it has one.
+    fn declared_by(method: &MethodDescriptor) -> Option<Self> {
+        let options = method.options();
+        let declared = options.get_extension(&AUDIT);
+        Some(match declared.as_str().filter(|declared| !declared.is_empty())? {
+            "read" => Self::Read,
+            "routine" => Self::Routine,
+            "secret_read" => Self::SecretRead,
+            "parameter_read" => Self::ParameterRead,
+            other => {
+                let field = other.strip_prefix("change_with:").expect("a test parses every audit option");
+                // The table of operations is built once and never dropped.
+                Self::ChangeWith(field.to_owned().leak())
+            }
+        })
+    }
+
     /// Returns whether a call of this kind can be an audit event even if it was not denied.
     pub(super) const fn may_be_event(self) -> bool {
         !matches!(self, Self::Read | Self::Routine)
@@ -214,10 +191,24 @@ mod tests {
     }
 
     #[test]
+    fn the_audit_option_overrides_the_name() {
+        let rows = [
+            ("logs", "FilterLogEvents", Kind::Read),
+            ("sns", "Publish", Kind::Routine),
+            ("admin", "SaveBackup", Kind::SecretRead),
+            ("ssm", "GetParameter", Kind::ParameterRead),
+            ("agent", "ProtectTask", Kind::ChangeWith("protection_enabled")),
+        ];
+        for (package, name, kind) in rows {
+            assert_eq!(find(package, name).kind, kind, "{name}");
+        }
+    }
+
+    #[test]
     fn no_exception_hides_a_secret_read() {
-        for (package, name, kind) in EXCEPTIONS {
-            let operation = find(package, name);
-            let field = match kind {
+        for operation in all() {
+            let name = &operation.name;
+            let field = match operation.kind {
                 Kind::ParameterRead => "with_decryption",
                 Kind::ChangeWith(field) => field,
                 Kind::Read => {
