@@ -44,6 +44,7 @@ mod reflection;
 mod region;
 pub(crate) mod scope;
 mod state_budget;
+pub(crate) mod tagging;
 pub(crate) mod trace;
 pub(crate) mod transport;
 pub(crate) mod usage;

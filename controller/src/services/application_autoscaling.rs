@@ -1,13 +1,12 @@
 //! The handlers of Application Auto Scaling, which scales ECS services.
 
-use std::collections::BTreeMap;
-
 use berth_model::application_autoscaling::validate::{self, policy, schedule};
 use berth_proto::autoscaling::v1 as pb;
 use berth_proto::autoscaling::v1::scalable_targets_server::ScalableTargets;
 use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
 mod permissions;
@@ -116,33 +115,5 @@ impl ScalableTargets for Handlers {
         answer.await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &request.tags, &[], view)
-        };
-        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &BTreeMap::new(), &request.tag_keys, view)
-        };
-        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        let answer = self.read(request, |request, view| {
-            Ok(pb::ListTagsForResourceResponse { tags: validate::tags_of(request.resource_arn(), view)? })
-        });
-        answer.await
-    }
+    tag_handlers!(validate::change_tags, validate::tags_of);
 }

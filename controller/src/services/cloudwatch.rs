@@ -16,6 +16,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::api::tagging::tag_handlers;
 use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
 mod alarm_action;
@@ -247,33 +248,5 @@ impl Alarms for Handlers {
         answer.await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
-            alarm::change_tags(request.resource_arn(), &request.tags, &[], view)
-        };
-        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
-            alarm::change_tags(request.resource_arn(), &[], &request.tag_keys, view)
-        };
-        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        let answer = self.read(request, |request, view| {
-            Ok(pb::ListTagsForResourceResponse { tags: alarm::tags_of(request.resource_arn(), view)? })
-        });
-        answer.await
-    }
+    tag_handlers!(alarm::change_tags, alarm::tags_of);
 }

@@ -14,6 +14,7 @@ use tonic::Request;
 
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 use crate::document;
 use crate::limits::{APP_SPEC_BYTES, REQUEST_BYTES};
 
@@ -137,36 +138,7 @@ impl DeploymentGroups for Handlers {
         answer.await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &request.tags, &[], view)
-        };
-        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &[], &request.tag_keys, view)
-        };
-        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        let answer = self.read(request, |request, view| {
-            let tags = validate::tags_of(request.resource_arn(), view)?;
-            Ok(pb::ListTagsForResourceResponse { tags, next_token: None })
-        });
-        answer.await
-    }
+    tag_handlers!(validate::change_tags, validate::tags_of);
 }
 
 impl Deployments for Handlers {

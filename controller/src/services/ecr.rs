@@ -7,6 +7,7 @@ use berth_proto::ecr::v1::registries_server::Registries;
 use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 
 pub(crate) mod content;
 pub(super) mod definition;
@@ -105,28 +106,7 @@ impl Registries for Handlers {
         .await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        self.change(request, |request, view, _| repository::tag(request, view), |response, _| Ok(response))
-            .await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        self.change(request, |request, view, _| repository::untag(request, view), |response, _| Ok(response))
-            .await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        self.read(request, |request, view| repository::list_tags(request, view)).await
-    }
+    tag_handlers!(repository::change_tags, repository::tags_of);
 
     async fn describe_registry(
         &self,

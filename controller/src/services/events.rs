@@ -8,6 +8,7 @@ use berth_proto::events::v1::event_bridge_server::EventBridge;
 use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::tagging::tag_handlers;
 
 mod attempt;
 pub(super) mod definition;
@@ -131,26 +132,7 @@ impl EventBridge for Handlers {
         self.read(request, |request, view| event::test(request, view)).await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        self.change(request, bus::tag, |response, _| Ok(response)).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        self.change(request, bus::untag, |response, _| Ok(response)).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        self.read(request, |request, view| bus::list_tags(request, view)).await
-    }
+    tag_handlers!(bus::change_tags, bus::tags_of);
 
     async fn create_connection(
         &self,

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 use crate::region::Chosen;
 
 pub(super) mod definition;
@@ -93,31 +94,7 @@ impl Logs for Handlers {
         self.change(request, validate, |(), _| Ok(pb::PutLogGroupDeletionProtectionResponse {})).await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        let validate = |request: &_, view: &State, _: &mut _| validate::tag(request, view);
-        self.change(request, validate, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        let validate = |request: &_, view: &State, _: &mut _| validate::untag(request, view);
-        self.change(request, validate, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        self.read(request, |request, view| {
-            Ok(pb::ListTagsForResourceResponse { tags: validate::tags(request, view)? })
-        })
-        .await
-    }
+    tag_handlers!(validate::change_resource_tags, validate::tags_of);
 
     async fn tag_log_group(
         &self,

@@ -10,6 +10,7 @@ use tonic::Request;
 
 use crate::api::authorization::trusts_service;
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 use crate::client::Client;
 
 pub(super) mod definition;
@@ -99,26 +100,7 @@ impl Schedules for Handlers {
         self.change(request, group::delete, |(), _| Ok(pb::DeleteScheduleGroupResponse {})).await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        self.change(request, group::tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        self.change(request, group::untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        self.read(request, |request, view| group::tags(request, view)).await
-    }
+    tag_handlers!(group::change_tags, group::tags_of);
 }
 
 fn check_target(

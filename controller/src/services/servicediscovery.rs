@@ -7,6 +7,7 @@ use berth_proto::discovery::v1::namespaces_server::Namespaces;
 use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
+use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
 mod instance;
@@ -185,35 +186,7 @@ impl Namespaces for Handlers {
         answer.await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &request.tags, &[], view)
-        };
-        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
-            validate::change_tags(request.resource_arn(), &[], &request.tag_keys, view)
-        };
-        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        let answer = self.read(request, |request, view| {
-            Ok(pb::ListTagsForResourceResponse { tags: validate::tags_of(request.resource_arn(), view)? })
-        });
-        answer.await
-    }
+    tag_handlers!(validate::change_tags, validate::tags_of);
 }
 
 fn update_of<'a>(kind: Kind, id: &'a str, change: Option<&'a pb::DnsNamespaceChange>) -> NamespaceUpdate<'a> {

@@ -11,6 +11,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::IntoStatus;
 use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
 mod deliver;
@@ -54,26 +55,7 @@ impl Topics for Handlers {
         self.change(request, validate::set_attribute, |(), _| Ok(pb::SetTopicAttributesResponse {})).await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> Answer<pb::TagResourceResponse> {
-        self.change(request, validate::tag, |(), _| Ok(pb::TagResourceResponse {})).await
-    }
-
-    async fn untag_resource(
-        &self,
-        request: Request<pb::UntagResourceRequest>,
-    ) -> Answer<pb::UntagResourceResponse> {
-        self.change(request, validate::untag, |(), _| Ok(pb::UntagResourceResponse {})).await
-    }
-
-    async fn list_tags_for_resource(
-        &self,
-        request: Request<pb::ListTagsForResourceRequest>,
-    ) -> Answer<pb::ListTagsForResourceResponse> {
-        self.read(request, |request, view| validate::tags(request, view)).await
-    }
+    tag_handlers!(validate::change_tags, validate::tags_of);
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::PublishResponse> {
         self.decide(request, validate::publish, |done| {

@@ -159,9 +159,14 @@ pub fn delete_retention(request: &pb::DeleteRetentionPolicyRequest, view: &State
     Ok(((), changed(group, |group| group.retention_days = None)))
 }
 
-/// Validates a `TagResource` request.
-pub fn tag(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
-    change_tags(tagged(request.resource_arn(), view)?, &request.tags, &[])
+/// Validates `TagResource` and `UntagResource`.
+pub fn change_resource_tags(
+    arn: &str,
+    add: &BTreeMap<String, String>,
+    remove: &[String],
+    view: &State,
+) -> Accepted<()> {
+    change_tags(tagged(arn, view)?, add, remove)
 }
 
 /// Adds and removes tags of a log group. Also serves `TagLogGroup` and `UntagLogGroup`, which identify the group by
@@ -175,17 +180,9 @@ pub fn change_tags(group: &LogGroup, add: &BTreeMap<String, String>, remove: &[S
     Ok(((), changed(group, |group| group.tags = tags)))
 }
 
-/// Validates an `UntagResource` request.
-pub fn untag(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
-    change_tags(tagged(request.resource_arn(), view)?, &BTreeMap::new(), &request.tag_keys)
-}
-
-/// Returns a log group's tags for a `ListTagsForResource` request.
-pub fn tags(
-    request: &pb::ListTagsForResourceRequest,
-    view: &State,
-) -> Result<BTreeMap<String, String>, ApiError> {
-    tagged(request.resource_arn(), view).map(|group| group.tags.clone())
+/// Returns the tags for `ListTagsForResource`.
+pub fn tags_of(arn: &str, view: &State) -> Result<BTreeMap<String, String>, ApiError> {
+    tagged(arn, view).map(|group| group.tags.clone())
 }
 
 fn tagged<'a>(arn: &str, view: &'a State) -> Result<&'a Arc<LogGroup>, ApiError> {

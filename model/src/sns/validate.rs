@@ -116,25 +116,19 @@ pub fn set_attribute(
     Ok(((), replace(topic)))
 }
 
-/// Validates `TagResource`.
-pub fn tag(request: &pb::TagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
-    retag(tagged(request.resource_arn(), view)?, pairs(&request.tags)?, &[])
+/// Validates `TagResource` and `UntagResource`.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let topic = tagged(arn, view)?;
+    let text = format!("A topic can have at most {TAGS_PER_RESOURCE} tags.");
+    let too_many = |_| ApiError::new(SnsError::TagLimitExceeded.into(), text);
+    let tags = tag::update(&topic.tags, pairs(put)?, remove, too_many)?;
+    Ok(((), replace(Topic { tags, ..topic.clone() })))
 }
 
-/// Validates `UntagResource`.
-pub fn untag(request: &pb::UntagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
-    retag(tagged(request.resource_arn(), view)?, BTreeMap::new(), &request.tag_keys)
-}
-
-/// Returns the response to `ListTagsForResource`.
-pub fn tags(
-    request: &pb::ListTagsForResourceRequest,
-    view: &State,
-) -> Result<pb::ListTagsForResourceResponse, ApiError> {
-    let tags = tagged(request.resource_arn(), view)?.tags.clone().into_iter();
-    Ok(pb::ListTagsForResourceResponse {
-        tags: tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect(),
-    })
+/// Returns the tags for `ListTagsForResource`.
+pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let tags = tagged(arn, view)?.tags.clone().into_iter();
+    Ok(tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect())
 }
 
 /// Creates an `InvalidParameter` error.
@@ -249,13 +243,6 @@ fn find<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, ApiError> {
 
 fn tagged<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, ApiError> {
     super::view::topic(arn, view).map_err(|message| ApiError::new(SnsError::ResourceNotFound.into(), message))
-}
-
-fn retag(topic: &Topic, put: BTreeMap<String, String>, remove: &[String]) -> Accepted<()> {
-    let text = format!("A topic can have at most {TAGS_PER_RESOURCE} tags.");
-    let tags =
-        tag::update(&topic.tags, put, remove, |_| ApiError::new(SnsError::TagLimitExceeded.into(), text))?;
-    Ok(((), replace(Topic { tags, ..topic.clone() })))
 }
 
 fn pairs(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {

@@ -160,28 +160,18 @@ pub fn delete_policy(
     configure(response, repository, Setting::Policy(None))
 }
 
-/// Validates `TagResource`.
-pub fn tag(request: &pb::TagResourceRequest, region: &State) -> Accepted<pb::TagResourceResponse> {
-    let setting = Setting::Tags { put: tags(&request.tags)?, remove: Vec::new() };
-    configure(pb::TagResourceResponse {}, of_arn(request.resource_arn(), region)?, setting)
+/// Validates `TagResource` and `UntagResource`. `apply` enforces the limit on the resulting tags.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], region: &State) -> Accepted<()> {
+    let put = tags(put)?;
+    let repository = of_arn(arn, region)?;
+    let remove = repository.resource_tags.keys().filter(|key| remove.contains(key)).cloned().collect();
+    configure((), repository, Setting::Tags { put, remove })
 }
 
-/// Validates `UntagResource`.
-pub fn untag(request: &pb::UntagResourceRequest, region: &State) -> Accepted<pb::UntagResourceResponse> {
-    let repository = of_arn(request.resource_arn(), region)?;
-    let remove =
-        repository.resource_tags.keys().filter(|key| request.tag_keys.contains(key)).cloned().collect();
-    configure(pb::UntagResourceResponse {}, repository, Setting::Tags { put: BTreeMap::new(), remove })
-}
-
-/// Builds the response to `ListTagsForResource`.
-pub fn list_tags(
-    request: &pb::ListTagsForResourceRequest,
-    region: &State,
-) -> Result<pb::ListTagsForResourceResponse, ApiError> {
-    let tags = of_arn(request.resource_arn(), region)?.resource_tags.iter();
-    let tags = tags.map(|(key, value)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) });
-    Ok(pb::ListTagsForResourceResponse { tags: tags.collect() })
+/// Returns the tags for `ListTagsForResource`.
+pub fn tags_of(arn: &str, region: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let tags = of_arn(arn, region)?.resource_tags.iter();
+    Ok(tags.map(|(key, value)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) }).collect())
 }
 
 /// Extracts the repository name from an ARN. Returns an error unless it is a repository ARN of this region.

@@ -1,7 +1,5 @@
 //! Validates the requests for event buses, and for the tags of buses and rules.
 
-use std::collections::BTreeMap;
-
 use berth_proto::events::v1 as pb;
 
 use super::{check_name, invalid, page_of, tags};
@@ -95,42 +93,21 @@ pub fn list(
     Ok(pb::ListEventBusesResponse { event_buses, next_token: page.next_token })
 }
 
-/// Validates TagResource for a bus or a rule.
-pub fn tag(
-    request: &pb::TagResourceRequest,
-    region: &State,
-    _: &mut Admission,
-) -> Accepted<pb::TagResourceResponse> {
-    let resource = view::tagged(request.resource_arn(), region)?;
-    Ok((
-        pb::TagResourceResponse {},
-        Command::Tag { resource, put: tags(&request.tags)?, remove: Vec::new() }.into(),
-    ))
+/// Validates TagResource and UntagResource for a bus or a rule. `apply` enforces the limit on the resulting tags.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], region: &State) -> Accepted<()> {
+    let resource = view::tagged(arn, region)?;
+    Ok(((), Command::Tag { resource, put: tags(put)?, remove: remove.to_vec() }.into()))
 }
 
-/// Validates UntagResource for a bus or a rule.
-pub fn untag(
-    request: &pb::UntagResourceRequest,
-    region: &State,
-    _: &mut Admission,
-) -> Accepted<pb::UntagResourceResponse> {
-    let resource = view::tagged(request.resource_arn(), region)?;
-    let command = Command::Tag { resource, put: BTreeMap::new(), remove: request.tag_keys.clone() };
-    Ok((pb::UntagResourceResponse {}, command.into()))
-}
-
-/// Returns the result of ListTagsForResource for a bus or a rule.
-pub fn list_tags(
-    request: &pb::ListTagsForResourceRequest,
-    region: &State,
-) -> Result<pb::ListTagsForResourceResponse, ApiError> {
-    let stored = match view::tagged(request.resource_arn(), region)? {
+/// Returns the tags of a bus or a rule.
+pub fn tags_of(arn: &str, region: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let stored = match view::tagged(arn, region)? {
         Tagged::Bus(name) => region.events.buses.get(view::bus(&name, region)?).map(|bus| &bus.tags),
         Tagged::Rule(key) => Some(&view::rule(&key, region)?.tags),
     };
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
-    Ok(pb::ListTagsForResourceResponse { tags: stored.into_iter().flatten().map(tag).collect() })
+    Ok(stored.into_iter().flatten().map(tag).collect())
 }
 
 fn log_config(config: Option<&pb::LogConfig>) -> Result<Option<Wire<pb::LogConfig>>, ApiError> {

@@ -73,12 +73,15 @@ fn valid_retention_and_tag_changes_update_a_group() {
         resource_arn: Some(arn.clone()),
         tags: BTreeMap::from([("team".into(), "a".into())]),
     };
-    let ((), command) = super::tag(&tag, &state).expect("the request is accepted");
+    let ((), command) = super::change_resource_tags(tag.resource_arn(), &tag.tags, &[], &state)
+        .expect("the request is accepted");
     apply(&mut state, command);
     let request = pb::ListTagsForResourceRequest { resource_arn: Some(arn.clone()) };
-    assert_eq!(tags(&request, &state).expect("the group exists"), tag.tags);
+    assert_eq!(tags_of(request.resource_arn(), &state).expect("the group exists"), tag.tags);
     let untag = pb::UntagResourceRequest { resource_arn: Some(arn), tag_keys: vec!["team".into()] };
-    let ((), command) = super::untag(&untag, &state).expect("the request is accepted");
+    let ((), command) =
+        super::change_resource_tags(untag.resource_arn(), &Default::default(), &untag.tag_keys, &state)
+            .expect("the request is accepted");
     apply(&mut state, command);
     assert!(state.log_group("g").expect("the group exists").tags.is_empty());
     assert_eq!(state.log_group("g").expect("the group exists").generation, 4);

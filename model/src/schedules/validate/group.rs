@@ -75,25 +75,18 @@ pub fn delete(request: &pb::DeleteScheduleGroupRequest, view: &State, _: &mut Ad
     Ok(((), command(Change::DeleteGroup(find(request.name(), view)?.name))))
 }
 
-/// Validates a `TagResource` request.
-pub fn tag(request: &pb::TagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
-    retag(at(request.resource_arn(), view)?, pairs(&request.tags)?, &[])
+/// Validates `TagResource` and `UntagResource`.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let group = at(arn, view)?;
+    let too_many = |_| invalid(format!("A schedule group can have at most {TAGS_PER_RESOURCE} tags."));
+    let tags = tag::update(&group.tags, pairs(put)?, remove, too_many)?;
+    Ok(((), command(Change::PutGroup(Group { tags, generation: group.generation + 1, ..group }))))
 }
 
-/// Validates an `UntagResource` request.
-pub fn untag(request: &pb::UntagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
-    retag(at(request.resource_arn(), view)?, BTreeMap::new(), &request.tag_keys)
-}
-
-/// Returns the response to `ListTagsForResource`.
-pub fn tags(
-    request: &pb::ListTagsForResourceRequest,
-    view: &State,
-) -> Result<pb::ListTagsForResourceResponse, ApiError> {
-    let tags = at(request.resource_arn(), view)?.tags.into_iter();
-    Ok(pb::ListTagsForResourceResponse {
-        tags: tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect(),
-    })
+/// Returns the tags for `ListTagsForResource`.
+pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let tags = at(arn, view)?.tags.into_iter();
+    Ok(tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect())
 }
 
 /// Returns the schedule group with this ARN.
@@ -111,12 +104,6 @@ pub(super) fn find(name: &str, view: &State) -> Result<Group, ApiError> {
     let missing =
         || ApiError::new(Exception::ResourceNotFound, format!("Schedule group {name} does not exist."));
     view.schedules.group(name).ok_or_else(missing)
-}
-
-fn retag(group: Group, put: BTreeMap<String, String>, remove: &[String]) -> Accepted<()> {
-    let too_many = |_| invalid(format!("A schedule group can have at most {TAGS_PER_RESOURCE} tags."));
-    let tags = tag::update(&group.tags, put, remove, too_many)?;
-    Ok(((), command(Change::PutGroup(Group { tags, generation: group.generation + 1, ..group }))))
 }
 
 fn pairs(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
