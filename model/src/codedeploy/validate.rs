@@ -10,7 +10,7 @@ use crate::codedeploy::{Application, Command as Change, Group};
 use crate::command::Command;
 use crate::core::arn::uuid;
 use crate::core::error::{ApiError, CodeDeployError, Exception};
-use crate::core::tag::of_pairs;
+use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::wire::Wire;
 use crate::ecs::view::name;
 use crate::state::State;
@@ -320,8 +320,9 @@ pub fn change_tags(arn: &str, given: &[pb::Tag], remove: &[String], view: &State
         Some(group) => &mut group.tags,
         None => &mut next.tags,
     };
-    tags.retain(|key, _| !remove.contains(key));
-    tags.extend(self::tags(given)?);
+    *tags = tag::update(tags, self::tags(given)?, remove, |count| {
+        ApiError::invalid(format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {count}."))
+    })?;
     Ok(((), put(next)))
 }
 

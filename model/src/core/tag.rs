@@ -54,7 +54,8 @@ pub(crate) fn of_pairs<'a>(
 
 /// Returns the tags of a resource after removing the keys in `remove` and then setting the tags in `put`.
 ///
-/// Each service has a different error for too many tags: `too_many` builds it from the resulting count.
+/// Each service has a different error for too many tags: `too_many` builds it from the resulting count. A resource
+/// that an earlier version let exceed the limit can still lose or change tags, but cannot gain any.
 pub(crate) fn update(
     current: &BTreeMap<String, String>,
     put: BTreeMap<String, String>,
@@ -64,7 +65,7 @@ pub(crate) fn update(
     let mut tags = current.clone();
     tags.retain(|key, _| !remove.contains(key));
     tags.extend(put);
-    if tags.len() > TAGS_PER_RESOURCE { Err(too_many(tags.len())) } else { Ok(tags) }
+    if tags.len() > TAGS_PER_RESOURCE.max(current.len()) { Err(too_many(tags.len())) } else { Ok(tags) }
 }
 
 /// Converts the tags of a message that has already been validated.
@@ -116,5 +117,14 @@ mod tests {
         assert_eq!(update(&full, put("extra"), &[], too_many), Err(too_many(51)));
         assert!(!update(&full, put("extra"), &remove, too_many).unwrap().contains_key("0"));
         assert_eq!(update(&full, put("0"), &remove, too_many).unwrap()["0"], "new");
+    }
+
+    #[test]
+    fn a_resource_over_the_limit_can_lose_tags_but_not_gain_any() {
+        let over: BTreeMap<_, _> = (0..60).map(|key| (key.to_string(), String::new())).collect();
+        let too_many = |count: usize| ApiError::invalid(count.to_string());
+        assert_eq!(update(&over, BTreeMap::new(), &["0".to_owned()], too_many).unwrap().len(), 59);
+        let extra = BTreeMap::from([("extra".to_owned(), String::new())]);
+        assert_eq!(update(&over, extra, &[], too_many), Err(too_many(61)));
     }
 }

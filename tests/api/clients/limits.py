@@ -43,6 +43,14 @@ aliases = f"a: &a {LONG}\nb: &b [{'*a,' * 100}]\nc: [{'*b,' * 100}]"
 revision = {"revisionType": "AppSpecContent", "appSpecContent": {"content": aliases}}
 refused("InvalidRevisionException", client("codedeploy").create_deployment, applicationName="a", revision=revision)
 
+# The limit on tags applies to the resource, not to each request.
+deploy, tagged = client("codedeploy"), "arn:aws:codedeploy:us-east-1:000000000000:application:tagged"
+deploy.create_application(applicationName="tagged", computePlatform="ECS", tags=[{"Key": f"k{n}", "Value": ""} for n in range(50)])
+deploy.tag_resource(ResourceArn=tagged, Tags=[{"Key": "k0", "Value": "changed"}])
+refused("InvalidParameterException", deploy.tag_resource, ResourceArn=tagged, Tags=[{"Key": "extra", "Value": ""}])
+assert len(deploy.list_tags_for_resource(ResourceArn=tagged)["Tags"]) == 50
+deploy.delete_application(applicationName="tagged")
+
 watch.put_metric_data(Namespace="Limits", MetricData=[{"MetricName": "n", "Value": n, "Timestamp": now - 60 * n} for n in range(25)])
 query = {"MetricDataQueries": [{**metric, "ReturnData": True}], "StartTime": now - 3600, "EndTime": now + 60}
 pages = [page["MetricDataResults"][0] for page in watch.get_paginator("get_metric_data").paginate(**query, PaginationConfig={"PageSize": 10})]
