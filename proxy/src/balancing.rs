@@ -3,6 +3,9 @@
 mod candidates;
 pub(crate) mod counters;
 pub(crate) mod group;
+pub(crate) mod outlier;
+pub(crate) mod pool;
 pub(crate) mod routes;
+pub(crate) mod rule;
 pub(crate) mod signal;
 pub(crate) mod target;

@@ -5,10 +5,10 @@ mod relay;
 
 use http::Request;
 
+use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
 use crate::http::path::{is_plain, loose_readings, normalise};
 use crate::http::pattern::{Case, Patterns};
-use crate::http::rule::Matcher;
 use berth_proto::traffic::v1 as wire;
 pub use relay::relay;
 

@@ -1,5 +1,3 @@
-//! Target health: active checks and outlier detection.
+//! Active health checks of targets.
 
 pub(crate) mod check;
-pub(crate) mod fallback;
-pub(crate) mod outlier;

@@ -33,6 +33,7 @@ mod http;
 mod limits;
 mod liveness;
 mod metrics;
+mod server;
 mod simulate;
 pub mod threads;
 mod tls;

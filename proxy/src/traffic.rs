@@ -1,12 +1,12 @@
 //! The proxy's serving state: the current routing table, and the removed targets that still have requests in flight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
-use berth_process::shutdown::{OnError, Shutdown};
+use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1 as wire;
 use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
@@ -15,16 +15,18 @@ use tokio::sync::watch;
 use crate::balancing::routes::{Place, Routes};
 use crate::balancing::signal::News;
 use crate::balancing::target::Target;
-use crate::control::log_delivery::Lines;
 use crate::limits;
 use crate::threads::Threads;
 use crate::tls::tunnel::Passage;
-use crate::transport::listener;
+use crate::traffic::assignment::Assignment;
+use crate::traffic::flows::Flows;
+use crate::traffic::log_buffer::Lines;
 use crate::transport::socket_store::Sockets;
-use crate::transport::udp::{self, Flows};
-use crate::virtual_ip::conflict::Assignment;
 
 mod apply;
+pub(crate) mod assignment;
+pub(crate) mod flows;
+pub(crate) mod log_buffer;
 
 /// A handle to the proxy's routes, listeners and connections. Clones are cheap and share the state.
 #[derive(Clone, Debug)]
@@ -203,28 +205,13 @@ impl Traffic {
         &self.0.clock
     }
 
-    /// Starts listening on the `wanted` addresses, and closes all other listeners.
-    fn listen(&self, wanted: &BTreeSet<Place>) {
-        self.0.sockets.retain(|at| wanted.contains(&(at, false)));
-        let mut places = self.0.places.lock();
-        for ((at, is_datagram), scope) in places.extract_if(.., |place, _| !wanted.contains(place)) {
-            scope.trigger();
-            if !is_datagram {
-                self.0.sockets.forget(at);
-            }
-        }
-        for (at, is_datagram) in wanted {
-            places.entry((*at, *is_datagram)).or_insert_with(|| {
-                let scope = self.0.shutdown.child();
-                if *is_datagram {
-                    let serving = udp::serve(self.clone(), *at, scope.clone());
-                    scope.spawn("UDP listener", OnError::Log, serving);
-                } else {
-                    scope.spawn("listener", OnError::Log, listener::serve(self.clone(), *at, scope.clone()));
-                }
-                scope
-            });
-        }
+    /// Returns the shutdown scope of each open listener, by its address.
+    pub(crate) fn listeners(&self) -> &Mutex<BTreeMap<Place, Shutdown>> {
+        &self.0.places
+    }
+
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.0.is_simulated
     }
 }
 

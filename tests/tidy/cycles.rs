@@ -25,8 +25,6 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
     // `berth metric` parses.
     ("ctl", &["args", "cmd", "view", "wait"]),
-    // The routing table owns listeners, connection pools and health checks, which read the table.
-    ("proxy", &["balancing", "control", "health", "http", "tls", "traffic", "transport", "virtual_ip"]),
 ];
 
 /// For each unit (a module or model layer), the units that it imports, each with the source location of one such

@@ -12,10 +12,10 @@ use wire::rule::Action as Told;
 
 use crate::balancing::counters::{Faults, ListenerCounters};
 use crate::balancing::group::Group;
+use crate::balancing::rule::{Action, Forward, Matcher, Rule, select};
+use crate::http::fault::Fault;
 use crate::http::jwt::{Guard, KeySet};
 use crate::http::pattern::Block;
-use crate::http::response::Fault;
-use crate::http::rule::{Action, Forward, Matcher, Rule, select};
 use crate::limits;
 use crate::tls::server::Secure;
 

@@ -1,6 +1,6 @@
 //! One target: its health, its pooled connections and its requests in flight.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,11 +11,11 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::balancing::outlier::Judge;
+use crate::balancing::pool::Pool;
 use crate::balancing::signal::Signal;
-use crate::health::outlier::Judge;
-use crate::http::pool::Pool;
 use crate::http::upstream::Connection;
-use crate::tls::tunnel::Passage;
+use crate::tls::upstream::Way;
 
 /// A target of a target group. It lives while it is in the routing table or has a request in flight.
 #[derive(Debug)]
@@ -39,17 +39,6 @@ pub(crate) struct Target {
     /// Triggered when the target is removed, which stops its health checks.
     pub(crate) scope: Shutdown,
     signal: Arc<Signal>,
-}
-
-/// How the proxy connects to a target.
-#[derive(Clone, Debug)]
-pub(crate) enum Way {
-    /// Directly, in plaintext.
-    Plain,
-    /// Directly, over TLS.
-    Secure,
-    /// Through an mTLS tunnel to the proxy on the target's host.
-    ByHost(Passage, Ipv4Addr),
 }
 
 #[derive(Debug)]
@@ -220,18 +209,6 @@ impl Target {
         // connections must then close.
         if self.scope.token().is_cancelled() {
             self.pool.clear();
-        }
-    }
-}
-
-// === impl Way ===
-
-impl Way {
-    /// Returns the host whose proxy tunnels to the target, or `None` for a direct connection.
-    pub(crate) fn host(&self) -> Option<Ipv4Addr> {
-        match self {
-            Self::ByHost(_, host) => Some(*host),
-            Self::Plain | Self::Secure => None,
         }
     }
 }

@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::{info, warn};
 
+use crate::control::fallback;
 pub(crate) use crate::control::replica::Observer;
 use crate::control::replica::Replica;
 use crate::control::reporter::Reporter;
-use crate::health::fallback;
 use crate::limits::{REPORT, TABLE_LEVEL};
 use crate::millis;
 use crate::traffic::Traffic;

@@ -21,14 +21,14 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::{sleep, timeout};
 
+use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
-use crate::http::headers::{self, Origin};
 use crate::http::relay::body::Decoder;
 use crate::http::relay::client::{After, Peer};
 use crate::http::relay::head::{self, Framing, Spelling};
-use crate::http::rule::Matcher;
-use crate::http::upstream::{Connection, Download, Sender};
-use crate::http::{server, upstream};
+use crate::http::upstream::{self, Connection, Download, Sender};
+use crate::server::connection;
+use crate::server::headers::{self, Origin};
 use crate::transport::timeout::{Pace, Upload, Watched};
 
 /// An HTTP message as its receiver parses it.
@@ -138,7 +138,7 @@ async fn through_hyper(request: &[u8], script: Script<'_>) -> (Vec<u8>, Vec<u8>,
                 forward(connection, &head, &Spelling::default(), Upload::Streamed(body)).await.ok_or("failed")
             }
         });
-        let serving = server::http1_builder().serve_connection(TokioIo::new(near), service);
+        let serving = connection::http1_builder().serve_connection(TokioIo::new(near), service);
         timeout(STEP * 100, serving).await.map_or(After::KeepAlive, |_| After::Close)
     };
     let (sent, after) = with_target(Sender::Hyper, script, serving).await;

@@ -17,10 +17,11 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancing::target::Target;
-use crate::http::upstream::{http1_builder, http2_builder, is_http2};
+use crate::http::upstream::{http1_builder, http2_builder};
 use crate::limits::EAGER_CHECK;
 use crate::millis;
 use crate::tls::upstream;
+use crate::transport::protocol::is_http2;
 use crate::transport::proxy_protocol;
 
 /// The User-Agent header that lets targets distinguish health checks from client requests. Source: ELB user guide,
@@ -190,7 +191,7 @@ mod tests {
     use TargetHealth::{Healthy, Initial, Unhealthy};
 
     use super::*;
-    use crate::balancing::target::Way;
+    use crate::tls::upstream::Way;
 
     /// Returns the health of a target after `seconds`. The target has the default check settings, and passes its checks
     /// during the seconds in `up`.

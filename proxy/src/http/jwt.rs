@@ -12,7 +12,7 @@ use http::header::AUTHORIZATION;
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
-use crate::http::response::Fault;
+use crate::http::fault::Fault;
 
 /// The allowed clock skew between the token's issuer and this proxy, in seconds.
 const LEEWAY_S: i64 = 60;

@@ -22,11 +22,11 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::balancing::target::Way;
 use crate::http::relay::head::{Spelling, write_request};
 use crate::http::relay::target::{self, Exchange};
 use crate::limits;
-use crate::tls::upstream;
+use crate::tls::upstream::{self, Way};
+use crate::transport::protocol::is_http2;
 use crate::transport::socket::{Socket, Stream};
 use crate::transport::timeout::Watched;
 
@@ -268,11 +268,6 @@ pub(crate) fn http2_builder(scope: &Shutdown) -> http2::Builder<Spawner> {
         .initial_connection_window_size(limits::STREAM_WINDOW_BYTES * limits::STREAMS)
         .max_header_list_size(u32::try_from(limits::HEAD_BYTES).unwrap_or(u32::MAX));
     builder
-}
-
-/// Returns whether targets of this protocol are reached over HTTP/2.
-pub(crate) fn is_http2(protocol: Protocol) -> bool {
-    matches!(protocol, Protocol::Http2 | Protocol::Grpc)
 }
 
 // === impl StreamLimit ===

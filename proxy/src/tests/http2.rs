@@ -19,11 +19,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::{GET, GROUP, Server, connect, send, start_with, unchecked, until};
-use crate::balancing::target::Way;
 use crate::http::relay::head::Spelling;
 use crate::http::upstream::{Connection, Sender, Spawner};
 use crate::tls::server::Secure;
 use crate::tls::server::tests::made;
+use crate::tls::upstream::Way;
 use crate::transport::timeout::{Pace, Watched};
 
 /// A TLS server that allows two HTTP/2 streams per connection. It never responds to `/wait`, sends 20 MB for `/large`,

@@ -18,17 +18,13 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
-use tracing::{debug, warn};
+use tokio_rustls::{TlsAcceptor, TlsConnector, server};
+use tracing::warn;
 
-use crate::balancing::target::Target;
 use crate::limits;
-use crate::traffic::Traffic;
-use crate::transport::keepalive::{Activity, Idle};
 use crate::transport::socket::Socket;
-use crate::transport::tcp;
 
 /// This proxy's end of the mTLS tunnel, with the credentials from the latest routing table. Clones share the
 /// credentials.
@@ -44,14 +40,6 @@ struct Keys {
 
 /// The maximum length of the line with the target's address, including the newline.
 const NAME_BYTES: u64 = 32;
-
-/// How long an incoming tunnel waits for its target to appear in the local routing table. That table may lag behind the
-/// connecting proxy's table.
-const NEWS: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-
-/// The idle timeout of a tunnel. It is practically unlimited, because the two endpoints apply their own timeouts.
-const SILENCE: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 // === impl Passage ===
 
@@ -90,27 +78,19 @@ impl Passage {
         timeout(limits::HANDSHAKE, asked).await?
     }
 
-    /// Accepts a tunnel from another proxy, and relays it to the target that it requests.
-    pub(crate) async fn serve(&self, traffic: &Traffic, stream: TcpStream, peer: SocketAddr) {
-        let passed = async {
-            let keys =
-                self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
-            let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
-            let accepted = async {
-                let mut stream = TlsAcceptor::from(keys.server).accept(stream).await?;
-                let target = named(&mut stream).await?;
-                Ok::<_, io::Error>((stream, target))
-            };
-            let (mut client, name) = timeout(limits::HANDSHAKE, accepted).await??;
-            let target = timeout(limits::CONNECT, TcpStream::connect(known(traffic, name).await?)).await??;
-            target.set_nodelay(true)?;
-            client.write_u8(b'\n').await?;
-            client.flush().await?;
-            tcp::copy(client, Socket::new(target, None)?, Idle::new(SILENCE, Activity::Payload)).await
+    /// Accepts a tunnel from another proxy. Returns it with the address of the target that the other proxy requests.
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(server::TlsStream<Socket>, SocketAddr)> {
+        let keys = self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
+        let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
+        let accepted = async {
+            let mut stream = TlsAcceptor::from(keys.server).accept(stream).await?;
+            let target = named(&mut stream).await?;
+            Ok::<_, io::Error>((stream, target))
         };
-        if let Err(error) = passed.await {
-            debug!(%peer, %error, "an mTLS tunnel from another proxy failed");
-        }
+        timeout(limits::HANDSHAKE, accepted).await?
     }
 }
 
@@ -123,23 +103,6 @@ async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> 
             '\n' => return line.parse().map_err(io::Error::other),
             char => line.push(char),
         }
-    }
-}
-
-/// Returns `name` if the routing table lists it as a tunnelled target, and otherwise an error, so that a tunnel cannot
-/// reach arbitrary addresses.
-async fn known(traffic: &Traffic, name: SocketAddr) -> io::Result<SocketAddr> {
-    let began = Instant::now();
-    loop {
-        let routes = traffic.routes();
-        let is_it = |target: &Arc<Target>| target.address == name && target.way.host().is_some();
-        if routes.groups.values().any(|group| group.targets().iter().any(is_it)) {
-            return Ok(name);
-        }
-        if began.elapsed() > NEWS {
-            return Err(io::Error::other(format!("{name} is not a registered target")));
-        }
-        sleep(LOOK_AGAIN).await;
     }
 }
 

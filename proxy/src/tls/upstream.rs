@@ -1,7 +1,7 @@
 //! TLS connections to targets. As in ELB, a target's certificate is not verified: its address identifies it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 use berth_proto::traffic::v1::Protocol;
@@ -14,9 +14,21 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::http::upstream::is_http2;
 use crate::limits::HANDSHAKE;
 use crate::tls::server::HTTP2;
+use crate::tls::tunnel::Passage;
+use crate::transport::protocol::is_http2;
+
+/// How the proxy connects to a target.
+#[derive(Clone, Debug)]
+pub(crate) enum Way {
+    /// Directly, in plaintext.
+    Plain,
+    /// Directly, over TLS.
+    Secure,
+    /// Through an mTLS tunnel to the proxy on the target's host.
+    ByHost(Passage, Ipv4Addr),
+}
 
 /// A verifier that accepts any server certificate.
 #[derive(Debug)]
@@ -48,6 +60,20 @@ pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     let config = if is_http2(protocol) { http2 } else { others };
     timeout(HANDSHAKE, TlsConnector::from(Arc::clone(config)).connect(name, stream)).await?
 }
+
+// === impl Way ===
+
+impl Way {
+    /// Returns the host whose proxy tunnels to the target, or `None` for a direct connection.
+    pub(crate) fn host(&self) -> Option<Ipv4Addr> {
+        match self {
+            Self::ByHost(_, host) => Some(*host),
+            Self::Plain | Self::Secure => None,
+        }
+    }
+}
+
+// === impl Anybody ===
 
 impl ServerCertVerifier for Anybody {
     fn verify_server_cert(

@@ -11,24 +11,19 @@ use berth_proto::traffic::v1 as wire;
 
 use super::Traffic;
 use crate::balancing::group::Group;
-use crate::balancing::routes::{Parts, Routes};
+use crate::balancing::routes::{Parts, Place, Routes};
 use crate::balancing::signal::Signal;
-use crate::balancing::target::{Target, Way};
+use crate::balancing::target::Target;
 use crate::health::check::{self, Start};
 use crate::http::cookie;
-use crate::virtual_ip::conflict::Assignment;
+use crate::tls::upstream::Way;
+use crate::traffic::assignment::Assignment;
 
 // === impl Traffic ===
 
 impl Traffic {
-    /// Makes the proxy use this routing table, starting with the next request.
-    pub fn serve(&self, table: &wire::Table) {
-        self.serve_parts(&Parts::of(table));
-    }
-
-    /// Like [`Self::serve`], for a routing table that is stored in parts. A request sees all of the change or none of
-    /// it.
-    pub(crate) fn serve_parts(&self, parts: &Parts<'_>) {
+    /// Replaces the routes and the target groups. Returns the addresses that need a listener.
+    pub(crate) fn set_routes(&self, parts: &Parts<'_>) -> BTreeSet<Place> {
         let (before, settings) = (self.routes(), parts.settings);
         self.0.passage.set(settings.passage.as_ref());
         let is_same_place = before.zone == settings.zone && before.cookie_key == settings.cookie_key;
@@ -53,12 +48,14 @@ impl Traffic {
         let routes = Routes::new(parts, groups, &before);
         let wanted = routes.places();
         self.replace(removed, || *self.0.routes.write() = Arc::new(routes));
-        if !self.0.is_simulated {
-            self.listen(&wanted);
-        }
+        wanted
+    }
+
+    /// Publishes the virtual IPs that the routing table assigns to this host.
+    pub(crate) fn set_addresses(&self, parts: &Parts<'_>) {
         self.0.addresses.send_if_modified(|known| {
             let listeners = parts.listeners.iter().map(AsRef::as_ref);
-            let previous = std::mem::replace(known, Assignment::of(settings, listeners));
+            let previous = std::mem::replace(known, Assignment::of(parts.settings, listeners));
             previous.addresses != known.addresses || previous.served != known.served
         });
     }

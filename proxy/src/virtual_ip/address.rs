@@ -21,8 +21,9 @@ use tracing::{info, warn};
 
 use crate::limits;
 use crate::traffic::Traffic;
+use crate::traffic::assignment::Assignment;
 use crate::virtual_ip::arp::{Hardware, Neighbours, Packet};
-use crate::virtual_ip::conflict::{Assignment, Conflicts, Reaction};
+use crate::virtual_ip::conflict::{Conflicts, Reaction};
 use crate::virtual_ip::takeover::Takeover;
 
 /// How long the kernel keeps a virtual IP that is not renewed. The proxy renews it every `CONFIRMATION`.

@@ -4,11 +4,10 @@
 //! later state revision wins, because the other proxy's controller may be cut off without knowing it. Against all other
 //! claims the proxy announces the address again, at a limited rate so that two hosts cannot flood the link.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use berth_proto::traffic::v1::{Listener, Table};
 use tokio::time::Instant;
 
 /// The minimum time between two announcements that defend one virtual IP against another host's claim.
@@ -16,16 +15,6 @@ const DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long another host's winning claim to a virtual IP stays valid. That host repeats its claim every 10 s.
 const CLAIM_LIFETIME: Duration = Duration::from_secs(15);
-
-/// The virtual IPs that a controller has assigned to this proxy, at a revision of the state. Controllers of older Berth
-/// versions send revision 0.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Assignment {
-    pub(crate) addresses: BTreeSet<Ipv4Addr>,
-    pub(crate) revision: u64,
-    /// All virtual IPs with a listener, whichever proxy holds them.
-    pub(crate) served: BTreeSet<Ipv4Addr>,
-}
 
 /// The reaction to another host's claim to a virtual IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,21 +31,6 @@ pub(crate) struct Conflicts {
     /// The virtual IPs lost to another host, with the revision and time of the winning claim.
     lost: BTreeMap<Ipv4Addr, (u64, Instant)>,
     defended: BTreeMap<Ipv4Addr, Instant>,
-}
-
-// === impl Assignment ===
-
-impl Assignment {
-    pub(crate) fn of<'a>(table: &Table, listeners: impl Iterator<Item = &'a Listener>) -> Self {
-        let is_virtual =
-            |it: &&Listener| !(it.load_balancer.is_empty() || it.is_host_address || it.is_of_names);
-        let served = listeners.filter(is_virtual).filter_map(|it| it.address.parse().ok());
-        Self {
-            addresses: table.addresses.iter().filter_map(|text| text.parse().ok()).collect(),
-            revision: table.addresses_revision,
-            served: served.filter(|address: &Ipv4Addr| !address.is_loopback()).collect(),
-        }
-    }
 }
 
 // === impl Conflicts ===
@@ -100,23 +74,6 @@ mod tests {
     use super::*;
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
-
-    #[test]
-    fn only_virtual_ips_can_be_taken_over() {
-        let at = |address: &str| Listener {
-            address: address.to_owned(),
-            load_balancer: "shop".to_owned(),
-            ..Listener::default()
-        };
-        let listeners = [
-            at("10.0.0.7"),
-            at(""),
-            at("127.0.0.2"),
-            Listener { is_host_address: true, ..at("10.0.0.8") },
-            Listener { is_of_names: true, ..at("10.0.0.9") },
-        ];
-        assert_eq!(Assignment::of(&Table::default(), listeners.iter()).served, [ADDRESS].into());
-    }
 
     #[tokio::test(start_paused = true)]
     async fn an_address_is_defended_once_a_second() {

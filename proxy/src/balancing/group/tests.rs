@@ -7,7 +7,7 @@ use tokio::time::advance;
 use wire::TargetHealth;
 
 use super::*;
-use crate::balancing::target::Way;
+use crate::tls::upstream::Way;
 
 /// Builds a group whose targets have the ports 1 to `count`. They start as healthy if `interval_ms` is 0, and as
 /// initial otherwise.

@@ -7,8 +7,8 @@ use tokio::time::sleep;
 use wire::TargetHealth::{Draining, Healthy, Unspecified};
 
 use super::*;
+use crate::control::fallback;
 use crate::control::reporter::Reporter;
-use crate::health::fallback;
 
 /// Builds a target group entry whose targets have these ports. The entry lists the target on port 9 as not healthy.
 fn group(key: u64, ports: &[u16], is_checked_elsewhere: bool) -> wire::Entry {

@@ -22,11 +22,11 @@ use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
 use crate::balancing::routes::Listener;
-use crate::balancing::target::{Busy, Target, Way};
-use crate::http::rule::Action;
+use crate::balancing::rule::Action;
+use crate::balancing::target::{Busy, Target};
 use crate::limits;
 use crate::tls::server::HTTP2;
-use crate::tls::upstream;
+use crate::tls::upstream::{self, Way};
 use crate::traffic::Traffic;
 use crate::transport::keepalive::{Activity, Idle};
 use crate::transport::proxy_protocol::announcement;

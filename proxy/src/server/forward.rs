@@ -22,18 +22,21 @@ use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
 use crate::balancing::group::Group;
+use crate::balancing::pool::Reuse;
 use crate::balancing::routes::Routes;
-use crate::balancing::target::{Busy, Target, Way};
-use crate::http::access_log::{Record, Visit};
-use crate::http::headers::Origin;
-use crate::http::pool::Reuse;
+use crate::balancing::rule::{Action, Forward};
+use crate::balancing::target::{Busy, Target};
+use crate::http::cookie;
+use crate::http::fault::Fault;
 use crate::http::relay::head::Spelling;
-use crate::http::response::{self, Answer, Fault, Relayed};
-use crate::http::rule::{Action, Forward};
-use crate::http::upstream::{Connection, Download, Sender, is_http2};
-use crate::http::{cookie, headers};
+use crate::http::upstream::{Connection, Download, Sender};
 use crate::limits;
+use crate::server::access_log::{Record, Visit};
+use crate::server::headers::{self, Origin};
+use crate::server::response::{self, Answer, Relayed};
+use crate::tls::upstream::Way;
 use crate::traffic::Traffic;
+use crate::transport::protocol::is_http2;
 use crate::transport::timeout::{Pace, Upload, Watched};
 
 /// A client's request, whether hyper or the relay read it.

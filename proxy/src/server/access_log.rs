@@ -14,9 +14,9 @@ use http::{HeaderMap, Response, Version};
 use rustls::{CipherSuite, ProtocolVersion, ServerConnection};
 use tokio::time::Instant;
 
+use crate::balancing::rule::{Action, Rule, host, without_port};
 use crate::balancing::target::Target;
-use crate::http::headers::{Origin, TRACE, is_grpc, upgrade};
-use crate::http::rule::{Action, Rule, host, without_port};
+use crate::server::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::traffic::Traffic;
 
 /// The placeholder for a field without a value.

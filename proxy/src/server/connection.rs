@@ -28,22 +28,22 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use crate::balancing::counters::ListenerCounters;
-use crate::http::access_log::Visit;
 use crate::http::escape::Escaper;
-use crate::http::forward::{self, Arrival};
-use crate::http::headers::{self, Origin};
 use crate::http::parking::Known;
 use crate::http::relay::client::{After, Peer};
 use crate::http::relay::head::Spelling;
-use crate::http::response::Answer;
 use crate::http::stream::Streams;
 use crate::http::upstream::Sender;
 use crate::limits;
+use crate::server::access_log::Visit;
+use crate::server::forward::{self, Arrival};
+use crate::server::headers::{self, Origin};
+use crate::server::response::Answer;
+use crate::server::{tcp, tunnel};
 use crate::tls::server::{HTTP2, Secure};
 use crate::traffic::{Seat, Traffic};
 use crate::transport::cork::Corked;
 use crate::transport::socket::Stream;
-use crate::transport::tcp;
 use crate::transport::timeout::{Pace, Upload};
 
 /// The state that all requests of a client connection share.
@@ -108,7 +108,7 @@ async fn open(
     let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(None) };
     listener.counters.accepted.inc();
     if listener.is_passage {
-        Box::pin(traffic.passage().serve(&traffic, stream, peer)).await;
+        Box::pin(tunnel::serve(&traffic, stream, peer)).await;
         return Ok(None);
     }
     if let Some(idle_timeout) = listener.stream {

@@ -11,10 +11,10 @@ use regex::bytes::Regex;
 use wire::Part;
 
 use crate::balancing::group::Group;
+use crate::http::fault::Fault;
 use crate::http::jwt::Guard;
 use crate::http::path::{self, decode_unreserved};
 use crate::http::pattern::{Block, Case, Patterns, expression, replacement};
-use crate::http::response::Fault;
 
 /// A compiled listener rule.
 #[derive(Debug)]

@@ -8,56 +8,31 @@ use std::convert::Infallible;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd as _;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use berth_process::shutdown::{OnError, Shutdown};
-use lru::LruCache;
 use nix::cmsg_space;
 use nix::libc::{in_addr, in_pktinfo};
 use nix::sys::socket::sockopt::{IpFreebind, Ipv4PacketInfo};
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt,
 };
-use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use crate::balancing::target::{Busy, Target};
+use crate::balancing::target::Busy;
 use crate::limits;
+use crate::server::listener::patiently;
+use crate::server::tcp;
 use crate::traffic::Traffic;
-use crate::transport::listener::patiently;
-use crate::transport::tcp;
+use crate::traffic::flows::{Ends, Flow};
 use crate::transport::timeout::Pace;
 
 /// The size of a receive buffer, which is larger than any UDP packet.
 const BYTES: usize = 1 << 16;
-
-/// A client's address, and the local IP address that it sends to.
-type Ends = (SocketAddrV4, Ipv4Addr);
-
-/// The active UDP flows, keyed by listener port and endpoints. The least recently used flow is evicted first.
-#[derive(Debug)]
-pub(crate) struct Flows(Mutex<LruCache<(u16, Ends), Kept>>);
-
-#[derive(Debug)]
-struct Kept {
-    flow: Weak<Flow>,
-    /// Dropping this sender ends the flow.
-    _end: oneshot::Sender<()>,
-}
-
-/// A UDP flow between one client and its target.
-#[derive(Debug)]
-struct Flow {
-    ends: Ends,
-    busy: Busy,
-    /// The socket that is connected to the target.
-    socket: UdpSocket,
-    pace: Pace,
-}
 
 /// Receives and forwards UDP packets on `place` until `scope` is cancelled.
 pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
@@ -140,7 +115,7 @@ async fn open(
     socket.connect(busy.target().address).await?;
     let flow = Arc::new(Flow { ends, busy, socket, pace: Pace::new(limits::SILENT_FLOW) });
     let (end, ended) = oneshot::channel();
-    traffic.flows().0.lock().put((port, ends), Kept { flow: Arc::downgrade(&flow), _end: end });
+    traffic.flows().insert(port, &flow, end);
     let (own, outside, port_ends) = (Arc::clone(&flow), Arc::clone(outside), scope.token().clone());
     scope.spawn("UDP flow", OnError::Log, async move {
         let target_leaves = own.target().scope.token().clone();
@@ -198,27 +173,9 @@ fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Ends) -> io::Result<
     Ok(())
 }
 
-// === impl Flows ===
-
-impl Flows {
-    fn find(&self, port: u16, ends: Ends) -> Option<Arc<Flow>> {
-        self.0.lock().get(&(port, ends))?.flow.upgrade()
-    }
-}
-
-impl Default for Flows {
-    fn default() -> Self {
-        Self(Mutex::new(LruCache::new(limits::FLOWS)))
-    }
-}
-
 // === impl Flow ===
 
 impl Flow {
-    fn target(&self) -> &Target {
-        self.busy.target()
-    }
-
     /// Relays the target's replies to the client for as long as the future is polled.
     async fn answer(&self, outside: &UdpSocket, pace: &Pace) {
         loop {

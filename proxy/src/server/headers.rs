@@ -11,10 +11,10 @@ use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{Uri, Version};
 
-use crate::http::response::Fault;
-use crate::http::rule::{Matcher, host, without_port};
-use crate::http::upstream::is_http2;
+use crate::balancing::rule::{Matcher, host, without_port};
+use crate::http::fault::Fault;
 use crate::limits::HOPS;
+use crate::transport::protocol::is_http2;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use crate::http::server;
 use crate::limits;
+use crate::server::connection;
 use crate::traffic::{Seat, Traffic};
 
 /// The maximum number of connections that wait to be accepted.
@@ -110,7 +110,7 @@ fn hand_over(
     stream.set_nodelay(true)?;
     let stream = (stream.into_std()?, seat);
     let _spawns_there = traffic.threads().next();
-    scope.spawn("connection", OnError::Log, server::serve(traffic.clone(), from, stream, scope.clone()));
+    scope.spawn("connection", OnError::Log, connection::serve(traffic.clone(), from, stream, scope.clone()));
     Ok(())
 }
 

@@ -1,0 +1,65 @@
+//! The errors that the proxy responds with itself.
+
+use http::StatusCode;
+
+/// The reason that the proxy responds with an error itself. Source of the statuses: ELB user guide, "Troubleshoot your
+/// Application Load Balancers".
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The request has been through too many proxies.
+    TooFar,
+    /// No target could be reached, or the target sent no valid response.
+    BadGateway,
+    /// No target is available for the request.
+    NoTarget,
+    /// The target did not respond in time.
+    Timeout,
+    /// TRACE is rejected, because it would echo headers that the client must not see.
+    Trace,
+    /// A rule's rewrite produced an invalid request.
+    Rewrite,
+    /// Targets could interpret the path in several ways, and those interpretations match rules with different
+    /// authentication.
+    AmbiguousPath,
+    /// The request's protocol does not match the target group's protocol version.
+    WrongProtocol,
+    /// The request has no valid JWT with the required claims.
+    Unproven,
+    /// The keys for validating JWTs are unavailable.
+    NoKeys,
+}
+
+// === impl Fault ===
+
+impl Fault {
+    pub(crate) fn status(self) -> StatusCode {
+        match self {
+            // 463 and 464 are ELB's own status codes, and have no `StatusCode` constants.
+            Self::TooFar => StatusCode::from_u16(463).unwrap_or(StatusCode::BAD_REQUEST),
+            Self::WrongProtocol => StatusCode::from_u16(464).unwrap_or(StatusCode::BAD_REQUEST),
+            Self::AmbiguousPath => StatusCode::BAD_REQUEST,
+            Self::BadGateway => StatusCode::BAD_GATEWAY,
+            Self::NoTarget => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
+            Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
+            Self::Rewrite | Self::NoKeys => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Unproven => StatusCode::UNAUTHORIZED,
+        }
+    }
+
+    /// Returns the `reason` label of this error in metrics.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Self::TooFar => "too_many_hops",
+            Self::BadGateway => "bad_gateway",
+            Self::NoTarget => "no_target",
+            Self::Timeout => "timeout",
+            Self::Trace => "method_not_allowed",
+            Self::Rewrite => "invalid_rewrite",
+            Self::AmbiguousPath => "ambiguous_path",
+            Self::WrongProtocol => "wrong_protocol",
+            Self::Unproven => "invalid_token",
+            Self::NoKeys => "jwks_unavailable",
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Serves clients: listeners, their HTTP, TCP, UDP and tunnel connections, and forwarding to targets.
+
+mod access_log;
+pub(crate) mod connection;
+mod forward;
+pub(crate) mod headers;
+mod listener;
+mod response;
+mod table;
+mod tcp;
+mod tunnel;
+mod udp;
