@@ -62,8 +62,8 @@ def read_help(binary: Path, *command: str) -> str:
 
 
 def subcommands(text: str) -> list[str]:
-    section = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
-    return re.findall(r"^  ([a-z]\S*)", section, re.M)
+    sections = re.findall(r"^(?:Commands|\w+ commands):\n((?:.+\n)+)", text + "\n", re.M)
+    return re.findall(r"^  ([a-z]\S*)", "".join(sections), re.M)
 
 
 def command_sections(binary: Path, *command: str) -> Iterator[str]:

@@ -7,6 +7,8 @@ use crate::failure::EXIT_CODES;
 use crate::output::{ColorChoice, Format};
 use crate::profile::Overrides;
 
+mod groups;
+
 const EXAMPLES: &str = "\
 Start here:
   berth dev                                      start a local cluster
@@ -34,7 +36,7 @@ Start here:
     after_help = EXAMPLES,
     after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"),
     disable_help_subcommand = true,
-    max_term_width = 110
+    max_term_width = groups::HELP_WIDTH
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -54,7 +56,7 @@ pub(crate) fn parse() -> Cli {
 
 /// Builds the command tree, with some global options hidden from the help of subcommands.
 fn command() -> clap::Command {
-    let root = Cli::command();
+    let root = groups::with_grouped_help(Cli::command());
     let is_hidden = |argument: &&Arg| SHOWN_ONCE.contains(&argument.get_id().as_str());
     let hidden: Vec<Arg> =
         root.get_arguments().filter(is_hidden).map(|argument| argument.clone().hide(true)).collect();

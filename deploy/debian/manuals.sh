@@ -9,7 +9,7 @@ FOLDER=$2
 # Without the environment, whose values help shows, and in long lines. What roff would take for its own is escaped.
 help_of() { env -i COLUMNS=1000 PATH="$PROGRAMS" "$@" --help | sed 's/\\/\\e/g; s/-/\\-/g; s/\([A-Z_]\)=\]/\1]/g; s/^\./\\\&./'; }
 
-commands_of() { help_of "$@" | sed -n '/^Commands:$/,/^$/s/^  \([a-z][^ ]*\) .*/\1/p' | tr -d '\\'; }
+commands_of() { help_of "$@" | sed -n '/^\(Commands\|[A-Za-z]* commands\):$/,/^$/s/^  \([a-z][^ ]*\) .*/\1/p' | tr -d '\\'; }
 
 # A text of help in roff. `part` is for what has a page together with others: its headings are smaller, and what is said
 # once a page is left out.

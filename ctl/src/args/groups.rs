@@ -1,0 +1,80 @@
+//! Lists the commands of `berth --help` under headings, which clap cannot do by itself.
+
+use clap::Command;
+
+/// The width at which help is wrapped on a wider terminal.
+pub(super) const HELP_WIDTH: usize = 110;
+
+/// The headings, each with its commands. `deploy/reference.py` and `deploy/debian/manuals.sh` find the commands under
+/// headings that end in "commands".
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Setup commands", &["init", "dev", "console", "profile", "env", "check", "completion"]),
+    (
+        "Deployment commands",
+        &["run", "up", "apply", "service", "task", "task-definition", "schedule", "stack"],
+    ),
+    ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward"]),
+    ("Monitoring commands", &["events", "metric", "alarm", "notify", "rule"]),
+    ("Storage commands", &["image", "volume", "parameter", "secret"]),
+    ("Networking commands", &["load-balancer", "name", "security-group"]),
+    ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),
+    ("Access commands", &["whoami", "key", "iam", "token", "audit"]),
+    ("Administration commands", &["cluster", "controller", "backup", "rotate", "reconciler"]),
+];
+
+/// Replaces the single list of commands in the help of `root` with one list for each group.
+pub(super) fn with_grouped_help(root: Command) -> Command {
+    let lists: String = GROUPS.iter().map(|(heading, names)| list(&root, heading, names)).collect();
+    let style = *root.get_styles().get_header();
+    root.help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{lists}\
+         {style}Global options:{style:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+/// Renders one group as the help of a command that has nothing else, so that clap styles and wraps it.
+fn list(root: &Command, heading: &'static str, names: &[&str]) -> String {
+    let commands = names.iter().filter_map(|name| root.find_subcommand(name)).cloned();
+    let help = Command::new("berth")
+        .subcommands(commands.enumerate().map(|(position, command)| command.display_order(position)))
+        .subcommand_help_heading(heading)
+        .disable_help_flag(true)
+        .disable_help_subcommand(true)
+        .max_term_width(HELP_WIDTH)
+        .help_template("{all-args}")
+        .render_help();
+    format!("{}\n", help.ansi())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::command;
+
+    #[test]
+    fn the_groups_name_every_visible_command_once() {
+        let root = command();
+        let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<&str> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
+
+    #[test]
+    fn short_and_long_help_list_each_command_under_its_heading() {
+        for help in [command().render_help().to_string(), command().render_long_help().to_string()] {
+            for (heading, names) in GROUPS {
+                assert!(heading.ends_with(" commands") && !names.is_empty(), "{heading}");
+                let (_, rest) = help.split_once(&format!("\n\n{heading}:\n")).expect(heading);
+                let lines = rest.lines().take_while(|line| !line.is_empty());
+                // A wrapped description continues on a line that is indented further.
+                let entries = lines.filter(|line| !line.starts_with("   "));
+                let listed: Vec<&str> = entries.filter_map(|line| line.split_whitespace().next()).collect();
+                assert_eq!(listed, *names);
+            }
+            assert!(help.contains("Manage tasks") && help.contains("--cluster <NAME>"), "{help}");
+        }
+    }
+}
