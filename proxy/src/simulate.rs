@@ -84,9 +84,9 @@ impl WatchedGroup {
     fn register(name: Option<&str>, registry: &mut Registry) -> Arc<Self> {
         let resource = name.map(|name| format!(":targetgroup/{name}/"));
         let watched = Self { resource, hosts: Family::default(), changed_at_ms: Gauge::default() };
-        let help = "Simulated proxies, by the number of targets that they have of the watched group";
+        let help = "Simulated proxies, by their number of targets in the watched target group";
         registry.register("berth_sim_watched_hosts", help, watched.hosts.clone());
-        let help = "When that last changed on any of them, in Unix milliseconds";
+        let help = "Time of the last change of that number, in Unix milliseconds";
         registry.register("berth_sim_watched_at_ms", help, watched.changed_at_ms.clone());
         Arc::new(watched)
     }

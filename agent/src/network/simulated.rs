@@ -158,9 +158,9 @@ impl WatchedName {
     pub(crate) fn register(name: &str, registry: &mut Registry) -> Arc<Self> {
         let watched =
             Self { name: name.to_owned(), hosts: Family::default(), changed_at_ms: Gauge::default() };
-        let help = "Simulated instances, by the number of records that they have of the watched name";
+        let help = "Simulated instances, by their number of records for the watched DNS name";
         registry.register("berth_sim_watched_hosts", help, watched.hosts.clone());
-        let help = "When that last changed on any of them, in Unix milliseconds";
+        let help = "Time of the last change of that number, in Unix milliseconds";
         registry.register("berth_sim_watched_at_ms", help, watched.changed_at_ms.clone());
         Arc::new(watched)
     }

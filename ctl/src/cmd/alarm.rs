@@ -98,7 +98,7 @@ pub(crate) struct Create {
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     periods: i32,
     /// How to treat missing data: missing, ignore, breaching or notBreaching
-    #[arg(long, value_name = "WHAT")]
+    #[arg(long, value_name = "TREATMENT")]
     missing: Option<String>,
     /// Description
     #[arg(long, value_name = "TEXT")]

@@ -117,17 +117,17 @@ impl Init {
 impl Report {
     fn for_people(&self) -> String {
         let directory = self.directory.display();
-        let what = if self.made { "Made" } else { "Kept" };
+        let what = if self.made { "Created" } else { "Reused" };
         let first = self.endpoints.first().map(String::as_str).unwrap_or_default();
         format!(
             "\
 {what} the keys of cluster {id} in {directory}:
-  {CONTROLLER_FILE}  for the hosts of the controllers: whoever has it, has the cluster
-  {AGENT_FILE}       for the hosts of the agents
-  {PROXY_FILE}       for the hosts of the proxies
-  {ADMIN_FILE}       for people
+  {CONTROLLER_FILE}  for controller hosts; it gives full control of the cluster
+  {AGENT_FILE}       for agent hosts
+  {PROXY_FILE}       for proxy hosts
+  {ADMIN_FILE}       for administrators
   {CA_FILE}           for AWS clients that use TLS
-Profile `{profile}` talks to {endpoints}.
+Profile `{profile}` connects to {endpoints}.
 
 Start the first controller, then an agent on each host:
   berth-controller --identity {directory}/{CONTROLLER_FILE} --data-dir DIR --advertise {first} --bootstrap

@@ -72,7 +72,7 @@ pub(crate) struct Join {
     #[arg(long = "proxy-flag", allow_hyphen_values = true, value_name = "--NAME=VALUE")]
     proxy_flags: Vec<String>,
     /// How to start the agent and the proxy
-    #[arg(long, value_enum, default_value = "auto", value_name = "HOW")]
+    #[arg(long, value_enum, default_value = "auto", value_name = "MODE")]
     start: Start,
     /// Directory for the identity and environment files
     #[arg(long, default_value = CONFIG_DIR, value_name = "DIR")]

@@ -53,7 +53,7 @@ pub(crate) struct Set {
     /// The admin.json that `berth init` wrote
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// The certificate authority of the cluster, as a PEM file
+    /// The cluster's CA certificate, as a PEM file
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// The access key, with --secret-access-key
@@ -159,7 +159,7 @@ fn show(context: &Context, all: &Profiles, name: Option<&str>) -> Result<(), Fai
                 .field("Current", if shown.current { "yes" } else { "no" })
                 .field("Endpoints", shown.endpoints.join(", "))
                 .optional("Identity", shown.identity.map(|path| path.display().to_string()))
-                .optional("Certificate authority", ca)
+                .optional("CA certificate", ca)
                 .optional("Access key", shown.access_key_id)
                 .field("Cluster", shown.cluster.unwrap_or("default"))
                 .optional("Region", shown.region);
@@ -218,7 +218,11 @@ impl Set {
             all.current = Some(self.name.clone());
         }
         all.store(&context.home)?;
-        context.output.note(&format!("{} profile `{}`.", if known { "Changed" } else { "Made" }, self.name));
+        context.output.note(&format!(
+            "{} profile `{}`.",
+            if known { "Updated" } else { "Created" },
+            self.name
+        ));
         Ok(())
     }
 }

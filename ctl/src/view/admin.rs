@@ -59,13 +59,13 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
         ("LAST RUN", Keep::Always),
-        ("TOOK", Keep::IfRoom(2)),
-        ("ROUNDS", Keep::IfRoom(3)),
+        ("DURATION", Keep::IfRoom(2)),
+        ("RUNS", Keep::IfRoom(3)),
         ("COMMANDS", Keep::Always),
         ("RUNNING", Keep::IfRoom(3)),
         ("QUEUED", Keep::Always),
         ("LAST ERROR", Keep::Always),
-        ("RESTLESS", Keep::Always),
+        ("NOT CONVERGING", Keep::Always),
         ("LAST KEY", Keep::IfRoom(4)),
         ("LAST REASON", Keep::Sentence(5)),
     ]);

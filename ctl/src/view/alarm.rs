@@ -14,7 +14,7 @@ pub(crate) fn table(found: &DescribeAlarmsResponse, now_unix_ms: i64) -> Table {
         ("NAME", Keep::Always),
         ("STATE", Keep::Always),
         ("SINCE", Keep::IfRoom(2)),
-        ("WATCHES", Keep::Sentence(1)),
+        ("CONDITION", Keep::Sentence(1)),
     ]);
     for alarm in &found.metric_alarms {
         table.row([
@@ -46,18 +46,18 @@ pub(crate) fn details(
     if let Some(alarm) = found.metric_alarms.iter().find(|alarm| alarm.alarm_name() == name) {
         details.field("Description", alarm.alarm_description());
         details.field("State", alarm.state_value());
-        details.field("Because", alarm.state_reason());
-        details.field("Watches", condition(alarm));
-        details.field("Then", alarm.alarm_actions.join(", "));
+        details.field("Reason", alarm.state_reason());
+        details.field("Condition", condition(alarm));
+        details.field("Actions", alarm.alarm_actions.join(", "));
     } else {
         let alarm = found.composite_alarms.iter().find(|alarm| alarm.alarm_name() == name)?;
         details.field("Description", alarm.alarm_description());
         details.field("State", alarm.state_value());
-        details.field("Because", alarm.state_reason());
-        details.field("Watches", alarm.alarm_rule());
-        details.field("Then", alarm.alarm_actions.join(", "));
+        details.field("Reason", alarm.state_reason());
+        details.field("Condition", alarm.alarm_rule());
+        details.field("Actions", alarm.alarm_actions.join(", "));
     }
-    let mut table = Table::new(&[("TIME", Keep::Always), ("WHAT HAPPENED", Keep::Sentence(1))]);
+    let mut table = Table::new(&[("TIME", Keep::Always), ("SUMMARY", Keep::Sentence(1))]);
     for item in history {
         table.row([date_time(item.timestamp.as_ref()).into(), item.history_summary().into()]);
     }

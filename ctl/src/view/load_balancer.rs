@@ -70,8 +70,8 @@ pub(crate) fn details(known: &Known) -> Details {
     let mut rules = Table::new(&[
         ("PORT", Keep::Always),
         ("PRIORITY", Keep::Always),
-        ("WHEN", Keep::Always),
-        ("THEN", Keep::Always),
+        ("CONDITIONS", Keep::Always),
+        ("ACTIONS", Keep::Always),
     ]);
     for Port { listener, rules: of_port } in &known.ports {
         for rule in of_port {
@@ -89,7 +89,7 @@ pub(crate) fn details(known: &Known) -> Details {
         ("TARGET", Keep::Always),
         ("STATE", Keep::Always),
         ("ZONE", Keep::IfRoom(1)),
-        ("WHY", Keep::Always),
+        ("REASON", Keep::Always),
     ]);
     for group in &known.groups {
         for one in &group.targets {

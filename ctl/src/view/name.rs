@@ -11,7 +11,7 @@ pub(crate) fn table(names: &[ServiceName]) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
         ("PORT", Keep::Always),
-        ("ANSWERS", Keep::Always),
+        ("HEALTHY", Keep::Always),
         ("SERVICE", Keep::IfRoom(2)),
         ("USED BY", Keep::IfRoom(1)),
     ]);

@@ -43,9 +43,9 @@ pub(crate) fn details(
 fn policies(policies: &[ScalingPolicy]) -> Table {
     let mut table = Table::new(&[
         ("NAME", Keep::Always),
-        ("KEEPS", Keep::Always),
-        ("AT", Keep::Always),
-        ("TAKES TASKS AWAY", Keep::IfRoom(1)),
+        ("METRIC", Keep::Always),
+        ("TARGET", Keep::Always),
+        ("SCALE IN", Keep::IfRoom(1)),
     ]);
     for policy in policies {
         let tracking = policy.target_tracking_scaling_policy_configuration.clone().unwrap_or_default();
@@ -64,7 +64,8 @@ fn policies(policies: &[ScalingPolicy]) -> Table {
 }
 
 fn schedules(actions: &[ScheduledAction]) -> Table {
-    let mut table = Table::new(&[("NAME", Keep::Always), ("WHEN", Keep::Always), ("TASKS", Keep::Always)]);
+    let mut table =
+        Table::new(&[("NAME", Keep::Always), ("SCHEDULE", Keep::Always), ("TASKS", Keep::Always)]);
     for action in actions {
         let bounds = action.scalable_target_action.unwrap_or_default();
         let count =
@@ -80,7 +81,7 @@ fn schedules(actions: &[ScheduledAction]) -> Table {
 
 fn changes(activities: &[ScalingActivity]) -> Table {
     let mut table =
-        Table::new(&[("TIME", Keep::Always), ("CHANGE", Keep::Always), ("WHY", Keep::Sentence(1))]);
+        Table::new(&[("TIME", Keep::Always), ("CHANGE", Keep::Always), ("CAUSE", Keep::Sentence(1))]);
     for activity in activities {
         let change = match activity.not_scaled_reasons.first() {
             Some(reason) => Cell::toned(reason.code(), Tone::Busy),

@@ -29,15 +29,15 @@ pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
     let mut table = Table::new(&[
         ("INSTANCE", Keep::Always),
         ("ZONE", Keep::IfRoom(1)),
-        ("ANSWER", Keep::Always),
-        ("WHY", Keep::Sentence(0)),
+        ("RESULT", Keep::Always),
+        ("REASON", Keep::Sentence(0)),
     ]);
     for verdict in &response.verdicts {
         let is_chosen = verdict.container_instance_arn == response.chosen_container_instance_arn;
         let answer = match (verdict.reasons.as_slice(), is_chosen) {
             ([], true) => Cell::toned("chosen", Tone::Good),
             ([], false) => Cell::from("fits"),
-            (_, _) => Cell::toned("refused", Tone::Bad),
+            (_, _) => Cell::toned("rejected", Tone::Bad),
         };
         let why: Vec<&str> = verdict.reasons.iter().map(|reason| reason.detail.as_str()).collect();
         table.row([
@@ -56,10 +56,10 @@ pub(crate) fn drains(drains: &[Drain]) -> Table {
         ("INSTANCE", Keep::Always),
         ("PHASE", Keep::Always),
         ("DEADLINE", Keep::IfRoom(2)),
-        ("LEFT", Keep::IfRoom(1)),
+        ("REMAINING", Keep::IfRoom(1)),
         ("TASK", Keep::Always),
         ("SERVICE", Keep::IfRoom(1)),
-        ("WAITS FOR", Keep::Sentence(0)),
+        ("WAITING FOR", Keep::Sentence(0)),
     ]);
     for drain in drains {
         let left = format!("{}/{}", drain.blockers.len(), drain.tasks_at_start);
@@ -91,7 +91,7 @@ pub(crate) fn moves(response: &RebalanceResponse) -> Table {
         ("TASK", Keep::Always),
         ("FROM", Keep::Always),
         ("TO", Keep::Always),
-        ("WHY", Keep::Sentence(0)),
+        ("REASON", Keep::Sentence(0)),
     ]);
     let place = |arn: &str, zone: &str| match zone {
         "" => short_id(arn).to_owned(),

@@ -13,7 +13,7 @@ pub(crate) fn groups(groups: &[SecurityGroup]) -> Table {
         ("DIRECTION", Keep::Always),
         ("PROTOCOL", Keep::Always),
         ("PORTS", Keep::Always),
-        ("OTHER END", Keep::Always),
+        ("PEER", Keep::Always),
         ("DESCRIPTION", Keep::Sentence(1)),
     ]);
     for group in groups {

@@ -21,7 +21,7 @@ pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Tabl
         ("STAGE", Keep::IfRoom(4)),
         ("FAILED", Keep::IfRoom(5)),
         ("AGE", Keep::IfRoom(1)),
-        ("TOOK", Keep::IfRoom(3)),
+        ("DURATION", Keep::IfRoom(3)),
         ("REASON", Keep::Sentence(6)),
     ]);
     for deployment in deployments {
@@ -56,7 +56,7 @@ pub(crate) fn details(deployment: &ServiceDeployment, answers: &Answers) -> Deta
         .field("Stage", deployment.lifecycle_stage().aws_name())
         .field("Created", date_time(deployment.created_at.as_ref()))
         .field("Finished", date_time(deployment.finished_at.as_ref()))
-        .field("Took", phases(&deployment.phases));
+        .field("Duration", phases(&deployment.phases));
     if let Some(breaker) = deployment.deployment_circuit_breaker.as_ref().filter(|one| one.threshold() > 0) {
         let (count, threshold) = (breaker.failure_count(), breaker.threshold());
         details.field("Circuit breaker", format!("{}, {count} of {threshold}", breaker.status().aws_name()));

@@ -28,7 +28,7 @@ async fn init_creates_working_credentials_and_is_idempotent() {
     let before = std::fs::read(stage.home.path().join("admin.json")).expect("init wrote admin.json");
     let again = stage.berth("init").await;
     assert_eq!(again.code, 0);
-    assert!(again.stdout.starts_with("Kept the keys of cluster "), "{}", again.stdout);
+    assert!(again.stdout.starts_with("Reused the keys of cluster "), "{}", again.stdout);
     assert_eq!(std::fs::read(stage.home.path().join("admin.json")).expect("admin.json still exists"), before);
     let listed = stage.berth("cluster list").await;
     let expected = "\

@@ -216,7 +216,7 @@ impl Session {
         let Some(table) = assemble(&mut exchange.partial, table) else { return false };
         if !std::mem::replace(&mut exchange.has_table, true) {
             self.signer.request_refresh(controller);
-            info!(controller, "a controller says what to serve");
+            info!(controller, "received the routing table from a controller");
         }
         let revision = table.update.as_ref().map(|update| update.revision);
         let had_error = self.replica.error().is_some();

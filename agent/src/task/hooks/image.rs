@@ -36,14 +36,14 @@ const USE_RESOLUTION_MS: i64 = 60 * 1_000;
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum PullBehavior {
-    /// Always; if that fails and the host has the image, that one is used.
+    /// Pull the image, and use the cached one if the pull fails.
     #[default]
     Default,
-    /// Always; if that fails, so does the task.
+    /// Pull the image, and fail the task if the pull fails.
     Always,
-    /// Unless this agent pulled it before.
+    /// Pull the image only if this agent has not pulled it before.
     Once,
-    /// Unless the host has it.
+    /// Pull the image only if it is not cached on the host.
     PreferCached,
 }
 

@@ -28,14 +28,14 @@ pub(super) struct Settings {
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) maximum_percent: Option<i32>,
     /// Fail a deployment whose tasks keep failing (on), and also roll it back (rollback)
-    #[arg(long, value_enum, value_name = "WHAT")]
+    #[arg(long, value_enum, value_name = "MODE")]
     pub(super) circuit_breaker: Option<CircuitBreaker>,
     /// Never run two tasks at once: a host that loses contact stops the task before it is replaced (true or false)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(super) at_most_one: Option<bool>,
     /// Deployment strategy: rolling, blue-green, canary or linear. Set the traffic share and time per step with
     /// canary=5%/10m or linear=10%/6m
-    #[arg(long, value_parser = strategy, value_name = "HOW")]
+    #[arg(long, value_parser = strategy, value_name = "STRATEGY")]
     pub(super) strategy: Option<Strategy>,
     /// How long the old version keeps running after all traffic has shifted, such as 10m
     #[arg(long, value_parser = minutes, value_name = "TIME")]
@@ -44,7 +44,7 @@ pub(super) struct Settings {
     #[arg(long, visible_alias = "grace-period", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) health_check_grace_period: Option<i32>,
     /// Whether tasks are moved when availability zones are unevenly loaded: enabled or disabled
-    #[arg(long, value_parser = rebalancing, value_name = "WHAT")]
+    #[arg(long, value_parser = rebalancing, value_name = "MODE")]
     pub(super) availability_zone_rebalancing: Option<AvailabilityZoneRebalancing>,
     /// Allow `berth exec` in new tasks: true or false
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOLEAN")]
