@@ -23,8 +23,10 @@ pub const OUTBOUND: usize = 16;
 /// Maximum number of concurrent container stops. Each holds a connection to the runtime for up to the container's stop
 /// timeout. Further stops wait, but launches are not affected.
 pub const STOPS: usize = 512;
+// Manual section: CloudWatch Logs.
 /// Maximum number of log streams that operators can read concurrently from one instance. Further streams are rejected.
 pub const LOG_STREAMS: usize = 32;
+// Manual section: Exec.
 /// Maximum number of concurrent exec, copy and port-forwarding streams on one instance. Further streams are rejected.
 pub const CONDUITS: usize = 64;
 /// Number of exec stream ids that are remembered so that no stream is opened twice. The oldest id is evicted first.
@@ -38,6 +40,7 @@ pub const CONDUIT_CHUNK_BYTES: usize = 32 << 10;
 pub const CONDUIT_FAREWELL: Duration = Duration::from_secs(10);
 /// Timeout for connecting to a port of a container.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+// Manual section: Exec.
 /// Timeout for copying files into a container.
 pub const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// How long an exec command has to exit after its client disconnects, before it is killed.
@@ -69,21 +72,25 @@ pub const USAGE_PERIOD: Duration = Duration::from_secs(5);
 /// Interval between measurements of how much ephemeral storage tasks have used. The agent spends at most a tenth of its
 /// time measuring.
 pub const WRITTEN_PERIOD: Duration = Duration::from_secs(60);
+// Manual section: Hosts.
 /// How long resource usage samples are retained.
 pub const USAGE_KEPT: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of containers whose usage samples are retained. An hour of samples takes 41 KB per container.
 pub const USAGE_CONTAINERS: usize = 512;
 /// Maximum number of concurrent resource usage queries to the runtime.
 pub const USAGE_CONCURRENCY: usize = 4;
+// Manual section: CloudWatch Logs.
 /// Maximum size of a log event. A longer line is split into several events. Source: Docker's awslogs driver, 256 KiB
 /// minus the overhead that is counted per event.
 pub const LOG_EVENT_BYTES: usize = (256 << 10) - 26;
 /// Default number of MiB of log that the runtime retains for a container in blocking mode. The container is paused when
 /// a quarter of this amount is unread.
 pub const LOG_SPOOL_MIB: u64 = 1_024;
+// Manual section: CloudWatch Logs.
 /// Default size of a container's buffer of unsent log events, which its definition can override. The oldest events are
 /// dropped when it is full. Source: ECS, `max-buffer-size`.
 pub const LOG_BUFFER_BYTES: usize = 10 << 20;
+// Manual section: CloudWatch Logs.
 /// Total size of the log buffers of all containers. At this limit, a container that writes more loses its own oldest
 /// events.
 pub const LOG_BUFFERS_BYTES: usize = 64 << 20;
@@ -109,16 +116,22 @@ pub const LOG_SENDERS: usize = 8;
 /// How long to wait for the end of a partial log line, or for the next line of a multi-line event.
 pub const LOG_LINE_PATIENCE: Duration = Duration::from_secs(2);
 
+// Manual section: Hosts.
 /// How long a container's start waits for a controller to return its secrets.
 pub const SECRETS_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+// Manual section: Hosts.
 /// How long a runtime may take to create a container (the ECS agent's default).
 pub const CREATE_TIMEOUT: Duration = Duration::from_secs(4 * 60);
+// Manual section: Hosts.
 /// How long a runtime may take to start a container (the ECS agent's default).
 pub const START_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+// Manual section: Hosts.
 /// Timeout for a whole image pull (the ECS agent's default).
 pub const PULL_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
+// Manual section: Hosts.
 /// How long an image pull may take to begin (the ECS agent's default).
 pub const PULL_BEGIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+// Manual section: Hosts.
 /// How long an image pull may go without progress (the ECS agent's default).
 pub const PULL_INACTIVITY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a task waits for a controller to resolve an image of the built-in registry, before the task fails.
@@ -172,9 +185,11 @@ pub const FAULT_PERIOD: Duration = Duration::from_secs(1);
 /// Delay before such a check is repeated after it has failed. It is longer, because every check fails on a host without
 /// `nft` or `tc`.
 pub const FAULT_RETRY: Duration = Duration::from_secs(10);
+// Manual section: ECS.
 /// Maximum number of addresses and CIDR blocks in each list of a fault. A fault with more is rejected, because each
 /// entry becomes a rule that every packet is matched against.
 pub const FAULT_SOURCES: usize = 1_000;
+// Manual section: ECS.
 /// Maximum packet delay and jitter of a latency fault. Larger values are rejected. Connections time out long before
 /// this limit.
 pub const FAULT_DELAY_MS: u64 = 60 * 60 * 1_000;

@@ -2,35 +2,50 @@
 
 use std::time::Duration;
 
-/// The maximum size of a request message. A larger one is rejected with InvalidParameterException. A task definition
-/// may have 64 KiB, so this leaves room for the largest batch that the API accepts.
+// Manual section: API requests.
+/// The maximum size of a request message. A larger one is rejected with InvalidParameterException.
+///
+/// A task definition may have 64 KiB, so this leaves room for the largest batch that the API accepts.
 pub const REQUEST_BYTES: usize = 4 << 20;
 
-/// The maximum number of structures in one request. It is checked before decoding, because an empty structure takes a
-/// byte on the wire and up to a kilobyte in memory. The largest PutMetricData request has 33,000.
+// Manual section: API requests.
+/// The maximum number of structures in one request.
+///
+/// It is checked before decoding, because an empty structure takes a byte on the wire and up to a kilobyte in memory.
+/// The largest PutMetricData request has 33,000.
 pub const REQUEST_STRUCTURES: usize = 50_000;
 
-/// The maximum number of values of any type in one request, checked before decoding. The largest PutMetricData request
-/// has about 470,000, counting field names.
+// Manual section: API requests.
+/// The maximum number of values of any type in one request, checked before decoding.
+///
+/// The largest PutMetricData request has about 470,000, counting field names.
 pub const REQUEST_VALUES: usize = 500_000;
 
-/// The maximum nesting depth of messages in a request. Protobuf libraries decode 100 levels, and a stored value must
-/// still decode when it is nested in log entries and responses.
+// Manual section: API requests.
+/// The maximum nesting depth of messages in a request.
+///
+/// Protobuf libraries decode 100 levels, and a stored value must still decode when it is nested in log entries and
+/// responses.
 pub const REQUEST_DEPTH: usize = 80;
 
+// Manual section: CodeDeploy.
 /// The maximum size of a CodeDeploy AppSpec file. A larger one is rejected.
 pub const APP_SPEC_BYTES: usize = 64 << 10;
 
+// Manual section: CloudWatch.
 /// The maximum number of GetMetricData calls that a controller evaluates concurrently. Further calls wait.
 pub const METRIC_READS: usize = 4;
 
+// Manual section: CloudWatch.
 /// The maximum size of a Prometheus remote write request, with the labels counted once per sample. A larger one is
 /// rejected.
 pub const REMOTE_WRITE_BYTES: usize = 32 << 20;
 
+// Manual section: API requests.
 /// The maximum total size of the bodies of all AWS requests in progress. Beyond it, requests get ThrottlingException.
 pub const BODIES_BYTES: usize = 128 << 20;
 
+// Manual section: API requests.
 /// The timeout for receiving the body of an AWS request.
 pub const BODY_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -38,20 +53,26 @@ pub const BODY_DEADLINE: Duration = Duration::from_secs(60);
 /// response.
 pub const DISCARD_DEADLINE: Duration = Duration::from_secs(2);
 
+// Manual section: API requests.
 /// The maximum number of concurrent client calls. Further calls get ThrottlingException, which every client retries.
+///
 /// Calls from agents and other controllers are exempt, because they must succeed under heavy client load.
 pub const CONCURRENT_CALLS: usize = 1_024;
 
+// Manual section: API requests.
 /// The maximum number of open WatchEvents, ReadLogs and OpenConduit streams. Further ones get ThrottlingException.
+///
 /// Streams are limited separately from calls, because the client decides when they end.
 pub const OPEN_STREAMS: usize = 512;
 
-/// The default size limit of the replicated state. Beyond it, requests that add to the state get
+// Manual section: Installation.
+/// The default size limit of the replicated state (`--state-budget-mib`). Beyond it, requests that add to the state get
 /// LimitExceededException. While it writes a snapshot, a controller needs about four times the state's size in memory.
 pub const STATE_BUDGET_MIB: u64 = 512;
 
-/// The default rate limit of one access key on one controller, in calls per second. Beyond it, calls get
-/// ThrottlingException.
+// Manual section: API requests.
+/// The default rate limit of one access key on one controller, in calls per second (`--calls-per-key`). Beyond it,
+/// calls get ThrottlingException.
 pub const CALLS_PER_KEY: u32 = 2_000;
 
 /// The size of the burst of calls that an idle access key may make, in seconds' worth of its rate limit.
@@ -167,6 +188,7 @@ pub const PEER_ADDRESSES: usize = 64;
 /// overloaded.
 pub const READS_IN_FLIGHT: usize = 16_384;
 
+// Manual section: Installation.
 /// The maximum number of agent sessions on one controller. Further agents must try another controller.
 pub const SESSIONS: usize = 5_000;
 
@@ -176,8 +198,11 @@ pub const SESSION_QUEUE: usize = 64;
 /// The maximum number of task reports in one command. Further reports go into the next command.
 pub const REPORTS_PER_COMMAND: usize = 500;
 
-/// The maximum size of a response from an external server. It is the size limit for JWT signing keys, which are the
-/// largest responses. Source: ELB user guide, "Verify JWTs using an Application Load Balancer".
+// Manual section: Lifecycle hooks.
+/// The maximum size of a response from a lifecycle hook or another external server.
+///
+/// It is the size limit for JWT signing keys, which are the largest responses. Source: ELB user guide, "Verify JWTs
+/// using an Application Load Balancer".
 pub const WEB_ANSWER_BYTES: usize = 150 << 10;
 
 /// How long an identity provider's signing keys are cached. They are fetched again sooner if they fail to verify a
@@ -217,18 +242,21 @@ pub const WEB_DEFERRAL: Duration = Duration::from_secs(600);
 /// interval.
 pub const WEB_DEFERRED_URLS: usize = 1_000;
 
-/// The maximum number of concurrent calls to deployment hooks. Further calls wait.
+// Manual section: Lifecycle hooks.
+/// The maximum number of concurrent calls to lifecycle hooks in an installation. Further calls wait.
 pub const HOOK_CALLS: usize = 256;
 
 /// The maximum length of a certificate's stored failure reason. A longer one is truncated.
 pub const ACME_REASON_CHARS: usize = 1_000;
 
-/// The timeout for a webhook's response. A call that times out is retried.
+// Manual section: Lifecycle hooks.
+/// The timeout for the response of a lifecycle hook or a webhook. A call that times out is retried.
 pub const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of concurrent alarm notifications to URLs. Further notifications wait.
 pub const ALARM_POSTS: usize = 32;
 
+// Manual section: CloudWatch Logs.
 /// The maximum number of container log streams through one controller. Further streams are rejected.
 pub const LOG_STREAMS: usize = 256;
 
@@ -246,6 +274,7 @@ pub const PREFETCHES_REMEMBERED: usize = 10_000;
 /// The maximum number of chunks buffered in one container log stream. When the buffer is full, the agent waits.
 pub const LOG_CHUNKS_IN_FLIGHT: usize = 64;
 
+// Manual section: Exec.
 /// The maximum number of exec streams to the agents of one controller. Further streams are rejected.
 pub const CONDUITS: usize = 256;
 
@@ -256,9 +285,11 @@ pub const CONDUIT_CHUNKS_IN_FLIGHT: usize = 16;
 /// How long an agent may take to open the exec stream that the controller requested.
 pub const CONDUIT_CALL_BACK: Duration = Duration::from_secs(10);
 
+// Manual section: Exec.
 /// The idle timeout of an interactive terminal, after which its command is ended. It is the same as on ECS.
 pub const IDLE_TERMINAL: Duration = Duration::from_secs(20 * 60);
 
+// Manual section: Exec.
 /// The maximum number of forwarded connections that share one Session Manager data channel. Further connections are
 /// closed.
 pub const CHANNEL_CONNECTIONS: usize = 64;
@@ -272,6 +303,7 @@ pub const SESSION_TOKEN_LIFE: Duration = Duration::from_secs(60);
 /// The maximum number of exec output chunks queued for the log archive. Further output is left out of the transcript.
 pub const TRANSCRIPT_CHUNKS: usize = 256;
 
+// Manual section: Exec.
 /// The maximum size of an exec session's transcript. Later output is not stored.
 pub const TRANSCRIPT_BYTES: usize = 64 << 20;
 
@@ -281,10 +313,14 @@ pub const TRANSCRIPT_BATCH_BYTES: usize = 256 << 10;
 /// The length after which an unterminated line of exec output is stored as one log event.
 pub const TRANSCRIPT_LINE_BYTES: usize = 64 << 10;
 
-/// The default disk limit of the log archive on one controller. Beyond it, the oldest events are deleted.
+// Manual section: CloudWatch Logs.
+/// The default disk limit of the log archive on one controller (`--log-archive-mib`). Beyond it, the oldest events are
+/// deleted.
 pub const LOG_ARCHIVE_MIB: u64 = 10 << 10;
 
-/// The default disk limit of the audit trail on one controller. Beyond it, the oldest events are deleted.
+// Manual section: Audit trail.
+/// The default disk limit of the audit trail on one controller (`--audit-mib`). Beyond it, the oldest events are
+/// deleted.
 pub const AUDIT_MIB: u64 = 1 << 10;
 
 /// The size of the log archive's in-memory cache.
@@ -303,6 +339,7 @@ pub const ARCHIVE_LOOKED_AT_BYTES: usize = 32 << 20;
 /// The time for which one archive read scans before it returns a partial result.
 pub const ARCHIVE_LOOKED_FOR: Duration = Duration::from_secs(1);
 
+// Manual section: CloudWatch Logs.
 /// The maximum number of lines that can be requested from the end of a container's archived log.
 pub const ARCHIVE_TAIL: u32 = 100_000;
 
@@ -319,6 +356,7 @@ pub const ARCHIVE_PAGE_STREAMS: usize = 2_000;
 /// they then lack a quorum.
 pub const ARCHIVE_COPIES: usize = 64;
 
+// Manual section: Installation.
 /// The maximum number of proxy sessions on one controller.
 pub const PROXIES: usize = 5_000;
 
@@ -342,26 +380,30 @@ pub const PROXY_REPORT_BYTES: usize = 6 << 20;
 /// The maximum size of the proxy statuses or usage samples in one call to the leader. The rest go into the next call.
 pub const OBSERVATION_BYTES: usize = 1 << 20;
 
-/// The maximum number of built-in metrics on a controller, each of which takes a few kilobytes of memory. Further
-/// metrics are dropped with a warning. 3,000 services with a target group each and Container Insights have about
-/// 100,000.
+// Manual section: CloudWatch.
+/// The maximum number of built-in metrics on a controller. Further metrics are dropped with a warning. Each takes a few
+/// kilobytes of memory. 3,000 services with a target group each and Container Insights have about 100,000.
 pub const METRICS: usize = 120_000;
 /// The maximum size of the data points in one message to another controller. The rest go into the next message.
 pub const METRIC_BATCH_BYTES: usize = 1 << 20;
+// Manual section: CloudWatch.
 /// The maximum number of custom metrics, a quota separate from built-in metrics. Further ones are rejected.
 pub const CUSTOM_METRICS: usize = 60_000;
-/// The maximum number of custom metrics in one namespace, so that one application cannot use the whole quota.
+// Manual section: CloudWatch.
+/// The maximum number of custom metrics in one namespace. It keeps one application from using the whole quota.
 pub const METRICS_PER_NAMESPACE: usize = 50_000;
 /// A metric with a long name and dimensions counts as several against the metric quotas: one more for each full
 /// multiple of this many bytes.
 pub const METRIC_KEY_BYTES: usize = 1_024;
 
+// Manual section: CloudWatch Logs.
 /// The maximum number of data points that metric filters may produce in one publishing interval of a second. Further
 /// ones are dropped with a warning.
 pub const FILTERED_POINTS: usize = 10_000;
 /// The maximum number of metrics in one response, when another controller copies this controller's metric store.
 pub const COPIED_METRICS: usize = 500;
 
+// Manual section: API requests.
 /// The maximum number of permission checks, and of condition key values, for one request. A request with more is
 /// rejected.
 pub const AUTHORIZATION_CHECKS: usize = 2_000;
@@ -370,6 +412,7 @@ pub const STREAM_RECHECK: Duration = Duration::from_secs(1);
 /// How long a controller waits for an up-to-date state before it rejects an unknown credential.
 pub const UNKNOWN_CREDENTIAL: Duration = Duration::from_secs(1);
 
+// Manual section: Console.
 /// The maximum number of console pages that receive live updates concurrently. Further pages get HTTP 429.
 pub const CONSOLE_PAGES: usize = 1_000;
 /// Changes within this time are sent to a console page as one batch.
@@ -380,8 +423,10 @@ pub const CONSOLE_BEAT: Duration = Duration::from_secs(3);
 pub const CONSOLE_CHANGES: usize = 1_000;
 /// The maximum size of the list of requests in one permission check by the console. A longer list is rejected.
 pub const CONSOLE_PROBE_BYTES: usize = 64 << 10;
+// Manual section: Console.
 /// The lifetime of a console login.
 pub const LOGIN_DURATION: Duration = Duration::from_secs(12 * 3_600);
+// Manual section: Console.
 /// The number of failed console logins allowed from one address per [`LOGIN_PERIOD`]. After that, valid logins are
 /// rejected too.
 pub const LOGIN_ATTEMPTS: u32 = 10;

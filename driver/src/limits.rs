@@ -1,9 +1,11 @@
 //! Limits on the results of machine drivers. Exceeding a limit is an error, unless the limit's documentation specifies
 //! otherwise.
+//!
+//! Manual section: Machine drivers.
 
-/// The maximum amount of a child process's standard output that is retained. Earlier output is discarded.
+/// The maximum amount of a driver's standard output that is retained. Earlier output is discarded.
 pub(crate) const STDOUT_BYTES: usize = 8 << 20;
-/// The maximum amount of a child process's standard error that is retained. Earlier output is discarded.
+/// The maximum amount of a driver's standard error that is retained. Earlier output is discarded.
 pub(crate) const STDERR_BYTES: usize = 16 << 10;
 /// The maximum size of a machine's console log. Only the end of a longer log is retained.
 pub(crate) const CONSOLE_BYTES: usize = 64 << 10;
@@ -15,7 +17,9 @@ pub(crate) const RETRY_AFTER_S: u32 = 3600;
 pub(crate) const NAME_BYTES: usize = 255;
 /// The maximum length of a machine's token, which must be a valid host name label.
 pub(crate) const TOKEN_BYTES: usize = 63;
-/// The maximum number of machine types in `shapes`. They are stored in the replicated state.
+/// The maximum number of machine types in `shapes`.
+///
+/// They are stored in the replicated state.
 pub(crate) const SHAPES: usize = 2000;
 /// The maximum number of entries in `images`, and in `features`.
 pub(crate) const IMAGES: usize = 200;

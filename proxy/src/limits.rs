@@ -4,9 +4,11 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+// Manual section: Load balancers.
 /// The idle timeout of connections and responses, unless the listener configures another.
 pub(crate) const IDLE: Duration = Duration::from_secs(60);
 
+// Manual section: Load balancers.
 /// The timeout for connecting to a target.
 pub(crate) const CONNECT: Duration = Duration::from_secs(3);
 
@@ -19,8 +21,10 @@ pub(crate) const UNREACHABLE: Duration = Duration::from_secs(4);
 /// The interval at which a socket is polled, for example to detect an unreachable peer while data is unacknowledged.
 pub(crate) const SOCKET_SAMPLE: Duration = Duration::from_millis(250);
 
-/// The maximum number of headers in an HTTP/1 message. With more, a request gets 431 and a response becomes 502. hyper
-/// reserves 64 bytes for each while it parses.
+// Manual section: Load balancers.
+/// The maximum number of headers in an HTTP/1 message. With more, a request gets 431 and a response becomes 502.
+///
+/// hyper reserves 64 bytes for each while it parses.
 pub(crate) const HEADERS: usize = 1_000;
 
 /// The maximum number of headers in a request that the relay parses. A request with more is left to hyper.
@@ -39,6 +43,7 @@ pub(crate) const COPIED_BYTES: usize = 16 << 10;
 /// The maximum number of output bytes that an HTTP/2 connection buffers before it has to write.
 pub(crate) const CORKED_BYTES: usize = 64 << 10;
 
+// Manual section: Load balancers.
 /// The size limit of a response head. If the head is still incomplete at this size, the client gets 502. Source:
 /// hyper's default.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 408 << 10;
@@ -55,7 +60,10 @@ pub(crate) const POOL_SWEEP: Duration = Duration::from_secs(1);
 pub(crate) const PIPE_BYTES: usize = 512 << 10;
 pub(crate) const SPARE_PIPES: usize = 4;
 
-/// The size limit of a client connection's read buffer, and so of a request's headers.
+// Manual section: Load balancers.
+/// The maximum size of a request's headers.
+///
+/// It is the size limit of a client connection's read buffer.
 pub(crate) const HEAD_BYTES: usize = 64 << 10;
 
 /// The maximum number of idle connections to one target that each thread pools.
@@ -65,6 +73,7 @@ pub(crate) const IDLE_CONNECTIONS: usize = 256;
 /// target.
 pub(crate) const ATTEMPTS: usize = 8;
 
+// Manual section: Load balancers.
 /// The maximum number of addresses in `X-Forwarded-For`. A request with more is assumed to be in a loop.
 pub(crate) const HOPS: usize = 30;
 
@@ -92,9 +101,11 @@ pub(crate) const EXPRESSION_BYTES: usize = 2 << 20;
 /// The routing table feature level that this proxy supports. See `Report.level`.
 pub(crate) const TABLE_LEVEL: u32 = 7;
 
+// Manual section: Load balancers.
 /// The timeout for a client's TLS handshake.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 
+// Manual section: Load balancers.
 /// The maximum number of concurrent HTTP/2 requests on one connection. Source: ELB user guide, "Connection idle
 /// timeout" and "HTTP/2".
 pub(crate) const STREAMS: u32 = 128;
@@ -115,14 +126,20 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// How long a connection that hyper serves must be idle before it returns to the relay, which frees its buffers.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
-/// The maximum number of concurrent client connections. Further clients are rejected. An idle connection without TLS
-/// uses under 2 KB. While hyper serves it, which lasts until it has been idle for [`QUIET`], it uses 22 KB. A request
-/// uses at most a small multiple of [`HEAD_BYTES`].
+// Manual section: Load balancers.
+/// The maximum number of concurrent client connections of a proxy. Further clients are rejected.
+///
+/// An idle connection without TLS uses under 2 KB. While hyper serves it, which lasts until it has been idle for
+/// [`QUIET`], it uses 22 KB. A request uses at most a small multiple of [`HEAD_BYTES`].
 const CLIENTS: usize = 50_000;
 
-/// The maximum number of UDP flows. Each flow connects one client to a target over a separate socket.
+// Manual section: Load balancers.
+/// The maximum number of UDP flows of a proxy. A new flow evicts the one that has been idle longest.
+///
+/// Each flow connects one client to a target over a separate socket.
 pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("the constant is not zero");
 
+// Manual section: Load balancers.
 /// The idle timeout of a UDP flow, after which its client may be assigned another target. Source: ELB user guide,
 /// "Listeners for your Network Load Balancers".
 pub(crate) const SILENT_FLOW: Duration = Duration::from_secs(120);

@@ -54,6 +54,13 @@ fn the_generated_references_are_current() {
     output(Command::new(python).arg(script).arg("--check").arg(binaries())).unwrap();
 }
 
+#[test]
+fn the_limits_reference_evaluates_constants_and_rejects_unknown_expressions() {
+    let Some(python) = require_aws_clients() else { return };
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/limits_reference.py");
+    output(Command::new(python).args(["-m", "doctest"]).arg(script)).unwrap();
+}
+
 fn clients(python: &Path, fleet: &Fleet, suite: &str) -> Clients {
     let home = fleet.ca_file().parent().expect("the CA file has a parent directory").display().to_string();
     Clients::new(python, fleet)

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 /// The timeout of a `docker` command that only looks something up. A command that exceeds its timeout is killed.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+// Manual section: CLI.
 /// The timeout of `docker save`, which may copy gigabytes from a remote Docker daemon.
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+// Manual section: CLI.
 /// The timeout of `docker build`. Source: the job limit of GitHub Actions.
 pub(super) const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
 /// The number of lines of a failed command's output that its error message includes.

@@ -1,4 +1,6 @@
 //! The limits of Application Auto Scaling, and what happens when each is reached.
+//!
+//! Manual section: Application Auto Scaling.
 
 /// The number of scaling activities retained per service. Older activities are deleted.
 pub const ACTIVITIES_PER_SERVICE: usize = 200;

@@ -1,12 +1,16 @@
 //! Limits on stacks. The limits on a template are in `berth_stack::limits`.
+//!
+//! Manual section: CloudFormation.
 
 /// The maximum number of stacks in a region. Further stacks are rejected.
 pub const STACKS: usize = 500;
 /// The maximum number of change sets of a stack. At the limit, a new change set replaces the oldest failed change set.
 /// It is rejected if no change set has failed.
 pub const CHANGE_SETS: usize = 20;
-/// The maximum total size of the templates and parameters of a region's stacks and change sets, which every controller
-/// holds in memory. Requests that would exceed it are rejected.
+/// The maximum total size of the templates and parameters of a region's stacks and change sets. Requests that would
+/// exceed it are rejected.
+///
+/// Every controller holds them in memory.
 pub const STORED_BYTES: usize = 64 << 20;
 /// The number of deleted stacks that can still be described. The oldest is dropped first.
 pub const DELETED_STACKS: usize = 50;

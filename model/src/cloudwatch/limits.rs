@@ -1,4 +1,6 @@
 //! The limits of CloudWatch, and what happens when each is reached.
+//!
+//! Manual section: CloudWatch.
 
 /// The maximum number of alarms in a region; further alarms are rejected. Source: CloudWatch quotas, where the limit is
 /// adjustable.
@@ -25,11 +27,14 @@ pub const ALARM_HISTORY: usize = 5_000;
 /// The maximum number of dashboards in a region; further dashboards are rejected.
 pub const DASHBOARDS: usize = 500;
 
-/// The maximum size of a dashboard body, which has to fit into a Raft log entry; a larger body is rejected.
+/// The maximum size of a dashboard body; a larger body is rejected.
+///
+/// It has to fit into a Raft log entry.
 pub const DASHBOARD_BYTES: usize = 256 << 10;
 
-/// The maximum total size of a region's dashboard bodies, which every controller holds in memory; a body that would
-/// exceed it is rejected.
+/// The maximum total size of a region's dashboard bodies; a body that would exceed it is rejected.
+///
+/// Every controller holds them in memory.
 pub const ALL_DASHBOARDS_BYTES: usize = 16 << 20;
 
 /// How long delivery to the URL of an alarm action is retried. After that, the alarm's history shows the action as

@@ -1,4 +1,6 @@
 //! The limits of CodeDeploy, and what happens when each is reached.
+//!
+//! Manual section: CodeDeploy.
 
 /// The maximum number of CodeDeploy applications in a region; further applications are rejected.
 pub const CODE_APPLICATIONS: usize = 1_000;

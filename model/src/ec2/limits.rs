@@ -1,4 +1,6 @@
 //! The limits of EC2, and what happens when each is reached.
+//!
+//! Manual section: VPC.
 
 /// The maximum number of rules in each direction of a security group; more are rejected. Source: VPC quotas.
 pub const RULES_PER_GROUP: usize = 60;
@@ -24,19 +26,26 @@ pub const ENDPOINT_POLICY_BYTES: usize = 2_048;
 /// Source: EC2 API.
 pub const IDS_PER_REQUEST: usize = 1_000;
 
+// Manual section: Launch templates.
 /// The maximum number of launch templates in a region; more are rejected. Source: EC2 user guide, "Restrictions for
 /// launch templates".
 pub const LAUNCH_TEMPLATES: usize = 5_000;
+// Manual section: Launch templates.
 /// The maximum number of versions of one launch template; more are rejected. Source: EC2 user guide, "Restrictions for
 /// launch templates".
 pub const TEMPLATE_VERSIONS: usize = 10_000;
+// Manual section: Launch templates.
 /// The maximum encoded size of one version's `LaunchTemplateData`; larger data is rejected.
 pub const TEMPLATE_DATA_BYTES: usize = 64 << 10;
-/// The maximum total size of all launch template versions in a region, because every controller holds them in memory. A
-/// version that would exceed it is rejected.
+// Manual section: Launch templates.
+/// The maximum total size of all launch template versions in a region. A version that would exceed it is rejected.
+///
+/// Every controller holds them in memory.
 pub const ALL_TEMPLATES_BYTES: usize = 32 << 20;
+// Manual section: Launch templates.
 /// The maximum size of user data before base64 encoding; more is rejected. Source: EC2 API, `UserData`.
 pub const USER_DATA_BYTES: usize = 16 << 10;
+// Manual section: Launch templates.
 /// The maximum number of bytes that decompression and shell variable expansion may add while user data is parsed. User
 /// data that needs more is rejected.
 pub const EXPANDED_USER_DATA_BYTES: usize = 256 << 10;

@@ -1,4 +1,6 @@
 //! The limits of the registry. A request that exceeds one is rejected.
+//!
+//! Manual section: ECR.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ pub const REFERENCES_PER_IMAGE: usize = 4_200;
 /// The maximum total of images, tags, layers and references between them in a region. It bounds the registry's share of
 /// the state.
 pub const ENTRIES: usize = 1_000_000;
-/// The number of annotation bytes that count as one entry towards [`ENTRIES`].
+/// The size of annotations that counts as one entry towards the total of [`ENTRIES`].
 pub const BYTES_PER_ENTRY: usize = 100;
 /// The maximum size of a manifest. Source: OCI Distribution Specification, "at least 4 megabytes".
 pub const MANIFEST_BYTES: usize = 4_000_000;
@@ -22,7 +24,9 @@ pub const MANIFEST_BYTES: usize = 4_000_000;
 pub const ANNOTATION_BYTES: usize = 64 << 10;
 /// The maximum length of a media type. Source: RFC 6838.
 pub const MEDIA_TYPE_LENGTH: usize = 255;
-/// The maximum size of one `UploadLayerPart` part, chosen so that it still fits in a request after base64 encoding.
+/// The maximum size of one `UploadLayerPart` part.
+///
+/// It must still fit in a request after base64 encoding.
 pub const PART_BYTES: usize = 2 << 20;
 /// The maximum length of a repository name. Source: ECR API.
 pub const NAME_LENGTH: usize = 256;
@@ -44,8 +48,10 @@ pub const TAGS_PER_RULE: usize = 10;
 pub const EXCLUSIONS: usize = 5;
 /// The maximum number of pull-through cache rules in a region. Source: ECR quotas.
 pub const CACHE_RULES: usize = 50;
+// Not in the manual.
 /// The maximum number of registry host names that are stored. Beyond it, the oldest is dropped.
 pub const HOSTS: usize = 64;
+// Not in the manual.
 /// The maximum number of images or layers that one garbage collection command removes. The rest are removed by later
 /// commands.
 pub const REMOVALS: usize = 500;

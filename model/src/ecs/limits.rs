@@ -1,27 +1,33 @@
 //! The limits of ECS, and what happens when each is reached.
+//!
+//! Manual section: ECS.
 
 /// The maximum number of task sets of one service; more are rejected. Source: ECS quotas.
 pub const TASK_SETS: usize = 100;
 
-/// The maximum number of managed daemons in one cluster; more are rejected. Every placement checks each daemon on each
-/// host.
+/// The maximum number of managed daemons in one cluster; more are rejected.
+///
+/// Every placement checks each daemon on each host.
 pub const DAEMONS_PER_CLUSTER: usize = 50;
 
 /// The maximum number of alarms in a daemon's deployment configuration; more are rejected.
 pub const ALARMS_PER_DAEMON: usize = 100;
 
+// Manual section: Lifecycle hooks.
 /// The maximum number of lifecycle hooks of one service; more are rejected.
 pub const HOOKS: usize = 20;
 
 /// The number of final log lines that are retained from a failed container.
 pub const LAST_LOG_LINES: usize = 10;
 
-/// The maximum size of each of the [`LAST_LOG_LINES`]; longer lines are truncated.
+/// The maximum size of each retained log line of a failed container; longer lines are truncated.
 pub const LAST_LOG_LINE_BYTES: usize = 256;
 
+// Not in the manual.
 /// The maximum number of task ids that one service event lists; further tasks are only counted.
 pub const TASKS_PER_EVENT: usize = 20;
 
+// Not in the manual.
 /// The maximum number of commands in one plan; the next plan continues.
 pub const COMMANDS_PER_PLAN: usize = 200;
 
@@ -35,9 +41,11 @@ pub const ATTRIBUTES_PER_INSTANCE: usize = 10;
 /// API, `placementStrategy`.
 pub const STRATEGIES: usize = 5;
 
+// Not in the manual.
 /// The maximum number of distinct reasons stored for tasks that could not be placed; the least frequent are dropped.
 pub const REFUSAL_GROUPS: usize = 20;
 
+// Not in the manual.
 /// The maximum number of distinct reasons for excluded instances in a task's placement decision; the least frequent are
 /// dropped.
 pub const DECISION_FILTERS: usize = 5;
@@ -45,6 +53,7 @@ pub const DECISION_FILTERS: usize = 5;
 /// The maximum number of queued tasks in one cluster; a request that would exceed it is rejected.
 pub const QUEUED_TASKS: usize = 10_000;
 
+// Not in the manual.
 /// The maximum number of queued tasks that one plan places; the next plan continues.
 pub const PLACED_PER_PLAN: usize = 200;
 
@@ -87,6 +96,7 @@ pub const CLUSTERS: usize = 10_000;
 /// The maximum encoded size of a task's overrides; larger ones are rejected. Source: ECS API, `RunTask.overrides`.
 pub const OVERRIDE_BYTES: usize = 8_192;
 
+// Not in the manual.
 /// The maximum size of a message in a task's event history. The proposer must truncate a longer one, or the command is
 /// rejected.
 pub const TASK_NOTE_BYTES: usize = 1_024;

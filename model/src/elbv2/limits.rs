@@ -1,4 +1,6 @@
 //! The quotas and limits of Elastic Load Balancing. A request that exceeds one is rejected.
+//!
+//! Manual section: Load balancers.
 
 /// The maximum number of load balancers in a region. Source: ELB user guide, "Quotas for your Application Load
 /// Balancers".

@@ -1,7 +1,11 @@
 //! The limits of IAM. A request that would exceed one is rejected with `LimitExceeded`. Unless noted, the source is
 //! AWS's page "IAM and AWS STS quotas", and an adjustable quota has its highest value.
+//!
+//! Manual section: IAM.
 
-/// The maximum number of access keys of all kinds. An installation needs one for each person, tool and pipeline.
+/// The maximum number of access keys of all kinds.
+///
+/// An installation needs one for each person, tool and pipeline.
 pub const ACCESS_KEYS: usize = 1_000;
 
 /// The maximum number of access keys per user.
@@ -40,32 +44,37 @@ pub const POLICIES_PER_GROUP: usize = 10;
 /// The maximum number of identity providers.
 pub const IDENTITY_PROVIDERS: usize = 100;
 
-/// The maximum size of a trust policy, in characters. This and the following sizes do not count white space.
+/// The maximum size of a trust policy, in characters without white space.
 pub const TRUST_SIZE: usize = 4_096;
 
-/// The maximum size of a managed policy, in characters.
+/// The maximum size of a managed policy, in characters without white space.
 pub const POLICY_SIZE: usize = 6_144;
 
-/// The maximum total size of a role's inline policies, in characters.
+/// The maximum total size of a role's inline policies, in characters without white space.
 pub const ROLE_INLINE_SIZE: usize = 10_240;
 
-/// The maximum total size of a user's inline policies, in characters.
+/// The maximum total size of a user's inline policies, in characters without white space.
 pub const USER_INLINE_SIZE: usize = 2_048;
 
-/// The maximum total size of a group's inline policies, in characters.
+/// The maximum total size of a group's inline policies, in characters without white space.
 pub const GROUP_INLINE_SIZE: usize = 5_120;
 
-/// A policy's length in bytes, including white space, may be at most its size limit multiplied by this factor. Berth
-/// adds this limit because it stores the whole text.
+/// The maximum length of a policy in bytes, including white space, as a multiple of its size limit.
+///
+/// Berth adds this limit because it stores the whole text.
 pub const WHITE_SPACE_FACTOR: usize = 4;
 
-/// The maximum number of steps in one policy evaluation, after which the request is denied. Berth's own limit: a user
-/// with every policy at its quota needs about 150,000.
+/// The maximum number of matching steps in one policy evaluation. Beyond it, the request is denied as too complex.
+///
+/// Berth's own limit: a user with every policy at its quota needs about 150,000.
 pub const EVALUATION_STEPS: usize = 500_000;
 
-/// The maximum number of policy documents in one simulation. Berth's own limit.
+/// The maximum number of policy documents in one simulation.
+///
+/// Berth's own limit.
 pub const SIMULATED_POLICIES: usize = 50;
 
-/// The maximum number of results in one page of a simulation, regardless of `MaxItems`. Berth's own limit, which bounds
-/// the work of a request.
+/// The maximum number of results in one page of a simulation, regardless of `MaxItems`.
+///
+/// Berth's own limit, which bounds the work of a request.
 pub const SIMULATION_PAGE: usize = 100;

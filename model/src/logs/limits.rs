@@ -1,7 +1,10 @@
 //! The limits of CloudWatch Logs, and what happens when each is reached.
+//!
+//! Manual section: CloudWatch Logs.
 
-/// The maximum number of log groups; creating another is rejected. Every controller holds all groups in memory, but not
-/// their events.
+/// The maximum number of log groups; creating another is rejected.
+///
+/// Every controller holds all groups in memory, but not their events.
 pub const LOG_GROUPS: usize = 10_000;
 
 /// The maximum number of events in one `PutLogEvents` request; a larger request is rejected. Source: CloudWatch Logs
@@ -12,6 +15,7 @@ pub const LOG_EVENTS_PER_PUT: usize = 10_000;
 /// rejected. Source: CloudWatch Logs API.
 pub const LOG_BYTES_PER_PUT: usize = 1 << 20;
 
+// Not in the manual.
 /// The bytes that each event adds to the size of a request, besides its message. Source: CloudWatch Logs API.
 pub const LOG_EVENT_OVERHEAD: usize = 26;
 

@@ -1,4 +1,6 @@
 //! The limits of Route 53. A request that would exceed one is rejected.
+//!
+//! Manual section: Route 53.
 
 /// The maximum number of hosted zones. Source: Route 53 quotas.
 pub const ZONES: usize = 500;
@@ -12,7 +14,9 @@ pub const SETS_PER_NAME: usize = 100;
 pub const CHANGES_PER_BATCH: usize = 1_000;
 /// The maximum total length of the values in one request, in characters. Source: Route 53 quotas.
 pub const BATCH_CHARACTERS: usize = 32_000;
-/// The maximum number of record sets across all zones. It is limited because every agent holds them in memory.
+/// The maximum number of record sets across all zones.
+///
+/// It is limited because every agent holds them in memory.
 pub const RECORD_SETS: usize = 10_000;
 /// The maximum total size of the names and values of all record sets.
 pub const RECORD_BYTES: usize = 2 << 20;

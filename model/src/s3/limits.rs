@@ -1,4 +1,6 @@
 //! The limits of buckets and objects. A request that exceeds a limit is rejected.
+//!
+//! Manual section: S3.
 
 use std::time::Duration;
 
@@ -6,11 +8,13 @@ use std::time::Duration;
 pub const BUCKETS: usize = 100;
 /// The maximum size of an object, however it is uploaded. Source: S3's limit for one `PutObject` or `CopyObject`.
 pub const OBJECT_BYTES: u64 = 5 << 30;
-/// The maximum total size of the keys and metadata of all objects and uploads in the state: about 50,000 typical
-/// objects.
+/// The maximum total size of the keys and metadata of all objects and uploads in the state. That is about 50,000
+/// typical objects.
 pub const INDEX_BYTES: usize = 32 << 20;
+// Not in the manual.
 /// The fixed overhead that each object or upload counts against [`INDEX_BYTES`], besides its key, attributes and parts.
 pub const ENTRY_BYTES: usize = 300;
+// Not in the manual.
 /// The bytes that each part counts against [`INDEX_BYTES`].
 pub const PART_ENTRY_BYTES: usize = 200;
 /// The maximum length of an object key. Source: S3.
@@ -28,6 +32,7 @@ pub const LIFECYCLE_RULES: usize = 50;
 pub const RULE_ID_BYTES: usize = 255;
 /// The maximum number of keys in one page of a listing, and in one `DeleteObjects` request. Source: S3.
 pub const KEYS_PER_CALL: usize = 1_000;
+// Not in the manual.
 /// The maximum number of expired objects that one command deletes.
 pub const EXPIRED_AT_ONCE: usize = 200;
 /// The maximum number of multipart uploads in progress per bucket.

@@ -1,6 +1,10 @@
 //! The limits of Secrets Manager, and what happens when each is reached.
+//!
+//! Manual section: Secrets Manager.
 
-/// The maximum number of secrets; creating another is rejected. Every controller holds all secrets in memory.
+/// The maximum number of secrets; creating another is rejected.
+///
+/// Every controller holds all secrets in memory.
 pub const SECRETS: usize = 10_000;
 
 /// The maximum number of versions retained per secret. The oldest version without a staging label is removed first.

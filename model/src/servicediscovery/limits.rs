@@ -1,4 +1,6 @@
 //! The limits of Cloud Map, and what happens when each is reached.
+//!
+//! Manual section: Cloud Map.
 
 /// The maximum number of namespaces in a region; creating another is rejected. Source of this and the following limits:
 /// Cloud Map quotas. On AWS, the namespace quota is adjustable.

@@ -1,4 +1,6 @@
 //! The limits of Systems Manager, and what happens when each is reached.
+//!
+//! Manual section: Systems Manager.
 
 /// The maximum number of parameters. Creating another is rejected. Source: SSM quotas.
 pub const PARAMETERS: usize = 10_000;

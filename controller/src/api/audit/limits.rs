@@ -19,20 +19,27 @@ pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// The maximum number of concurrent writes to the archive.
 pub(super) const WRITES: usize = 8;
 
+// Manual section: Audit trail.
 /// The maximum size of a request or response that is inspected. If a message exceeds it, the audit record marks the
 /// message as omitted.
 pub(super) const MESSAGE_BYTES: usize = 128 << 10;
+// Manual section: Audit trail.
 /// The size limit of `requestParameters` and `responseElements`. Above it, only their short top-level values are
 /// recorded.
 pub(super) const PARAMETERS_BYTES: usize = 16 << 10;
+// Manual section: Audit trail.
 /// The size limit of `requestParameters` for a failed call.
 pub(super) const FAILED_PARAMETERS_BYTES: usize = 1 << 10;
+// Manual section: Audit trail.
 /// The length to which a user agent, error message, reason or resource is truncated.
 pub(super) const TEXT_BYTES: usize = 1 << 10;
+// Manual section: Audit trail.
 /// The maximum number of resources recorded for one event.
 pub(super) const RESOURCES: usize = 100;
-/// The maximum number of resources in the audit record of a failed call. It also limits the number of disallowed
-/// authorisation checks in a record.
+// Manual section: Audit trail.
+/// The maximum number of resources in the audit record of a failed call.
+///
+/// It also limits the number of disallowed authorisation checks in a record.
 pub(super) const FAILED_RESOURCES: usize = 5;
 
 /// The rate limits for recording failed authentications: per address, and in total. Further failures are only counted.
@@ -48,8 +55,11 @@ pub(super) const SOURCES: usize = 10_000;
 pub(super) const SUMMARY_PERIOD: Duration = Duration::from_secs(60);
 pub(super) const SUMMARY_SOURCES: usize = 10;
 
-/// The maximum number of distinct allowed (action, resource) pairs recorded per day: per principal, and in total.
-/// Beyond that, listings are marked as truncated.
+// Manual section: Audit trail.
+/// The maximum number of distinct allowed (action, resource) pairs that a controller records per day: per principal,
+/// and in total. Beyond that, listings are marked as truncated.
 pub(super) const ALLOWED_PAIRS: (usize, usize) = (1_000, 20_000);
-/// The maximum number of distinct disallowed (action, resource) pairs recorded per hour: per principal, and in total.
+// Manual section: Audit trail.
+/// The maximum number of distinct disallowed (action, resource) pairs that a controller records per hour: per
+/// principal, and in total.
 pub(super) const NOT_ALLOWED_PAIRS: (usize, usize) = (100, 1_000);

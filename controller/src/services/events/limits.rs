@@ -29,11 +29,13 @@ pub(super) const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent delivery attempts per queue. The limit drops to one while the queue's attempts
 /// fail.
 pub(super) const ATTEMPTS_PER_QUEUE: usize = 8;
+// Manual section: EventBridge.
 /// The maximum number of concurrent delivery attempts per destination, however many rules target it.
 pub(super) const ATTEMPTS_PER_DESTINATION: usize = 32;
 /// The maximum number of concurrent delivery attempts overall. Half are reserved for the first attempts of healthy
 /// queues.
 pub(super) const ATTEMPTS: usize = 512;
+// Manual section: EventBridge.
 /// The timeout of one delivery attempt, for every type of target.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long after an event its target task is still retried if there is no capacity. With a longer limit, a backlog of

@@ -1,10 +1,12 @@
 //! The limits on S3 transfers. The limits on stored data are in the model.
+//!
+//! Manual section: S3.
 
 use std::time::Duration;
 
 /// The maximum number of concurrent object and part uploads per controller. Further uploads fail with SlowDown.
 pub(super) const UPLOADS_AT_ONCE: usize = 128;
-/// An upload that sends nothing for this long fails.
+/// How long an upload may send nothing before it fails.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum upload rate. An upload fails if it takes longer than [`IDLE_TIMEOUT`] plus the time that its size needs
 /// at this rate.

@@ -2,17 +2,24 @@
 
 use std::time::Duration;
 
+// Manual section: Blob store.
 /// The maximum size of a blob. A larger upload is discarded. Source: ECR's maximum layer size, 52,000 MiB.
 pub const MAX_BLOB_BYTES: u64 = 52_000 << 20;
 
+// Manual section: Blob store.
 /// The maximum number of uploads in progress on one controller. Further uploads are rejected.
 pub(super) const UPLOADS: usize = 1_024;
-/// The maximum number of uploads in progress per owner on one controller, so that one owner cannot lock out the others.
+// Manual section: Blob store.
+/// The maximum number of uploads in progress per owner, such as a repository, on one controller.
+///
+/// It keeps one owner from locking out the others.
 pub(super) const UPLOADS_PER_OWNER: usize = 256;
-/// An upload that is not used for this long is discarded.
+// Manual section: Blob store.
+/// How long an upload may be unused before it is discarded.
 pub(super) const UPLOAD_IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// A request body that delivers no bytes for this long counts as interrupted.
+// Manual section: Blob store.
+/// How long a request body may deliver no bytes before it counts as interrupted. The upload can be resumed.
 pub(super) const BODY_STALL: Duration = Duration::from_secs(60);
 /// How long a request waits for another request on the same upload. It is longer than `BODY_STALL`, so it outlasts a
 /// stalled body.

@@ -1,8 +1,10 @@
 //! Bounds on the work of loading a project. Exceeding one is an error.
 
-/// The maximum size of one file.
+// Manual section: CLI.
+/// The maximum size of one file of a Compose project.
 pub(super) const FILE_BYTES: usize = 4 << 20;
-/// The maximum nesting depth of YAML values, variables, `extends` and `include`.
+// Manual section: CLI.
+/// The maximum nesting depth of YAML values, variables, `extends` and `include` in a Compose project.
 pub(super) const DEPTH: usize = 32;
 /// The maximum length of a mapping key. YAML has the same limit for keys without `?`.
 pub(super) const KEY_BYTES: usize = 1_024;
@@ -12,8 +14,9 @@ pub(super) const MESSAGES: usize = 200;
 pub(super) const VALUE_COST: usize = 64;
 /// The fixed cost that opening a file adds to the work budget, on top of its size.
 pub(super) const FILE_COST: usize = 4_096;
-/// The work budget: the maximum number of bytes read or produced in total. Aliases, variables, port ranges, `extends`
-/// and `include` all multiply their input.
+// Manual section: CLI.
+/// The maximum number of bytes that loading a Compose project may read or produce (the work budget). Aliases,
+/// variables, port ranges, `extends` and `include` all multiply their input.
 const TOTAL_COST: usize = 64 << 20;
 
 /// Tracks the work spent on loading a project, to enforce the total limit.
